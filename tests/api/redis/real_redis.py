@@ -34,6 +34,7 @@ class RealRedis:
         self.wait_for_log("ready to accept connections")
         self._path = str(path)
         self._connections: dict[int, socket.socket] = {}
+        self._unread: dict[int, bytes] = {}
 
     def _connect(self, connection: int) -> socket.socket:
         talk = self._connections.get(connection)
@@ -66,13 +67,14 @@ class RealRedis:
 
     def until(self, end: bytes, *commands: Sequence[bytes], connection: int) -> bytes:
         """Send commands, and return all output up to and including `end`."""
-        talk, received = self._connect(connection), b""
+        talk, received = self._connect(connection), self._unread.pop(connection, b"")
         talk.sendall(b"".join(request(tuple(command)) for command in commands))
-        while not received.endswith(end):
+        while end not in received:
             more = talk.recv(1 << 20)
             assert more, f"Redis has closed the connection after {received!r}"
             received += more
-        return received
+        before, _, self._unread[connection] = received.rpartition(end)      # a key may have expired meanwhile
+        return before + end
 
     def close(self) -> None:
         """Close the connections and kill the process."""

@@ -28,7 +28,7 @@ cluster info|acl whoami|object encoding k|object refcount k|object foo k|object 
 memory usage k samples -1|memory usage k foo|memory usage k samples x|info nosuch|dbsize|set k 1|object encoding k
 set k hello|object encoding k|object refcount k|dbsize|client pause|client pause x|client pause -1|client pause 0 foo
 client pause 0 write all|client pause 0|client pause 0 WRITE|client unpause|client unpause x|asking
-waitaof 0 0 0|waitaof 1 0 0|waitaof 2 0 0|waitaof x 0 0|waitaof 0 -1 0|waitaof 0 x 0|waitaof 0 0 -1|waitaof 0 0
+waitaof 1 0 0|waitaof 0 0 0|waitaof 2 0 0|waitaof x 0 0|waitaof 0 -1 0|waitaof 0 x 0|waitaof 0 0 -1|waitaof 0 0
 client no-touch on|client no-touch OFF|client no-touch x|client kill maxage 0|client kill maxage x|client kill maxage
 client kill maxage 9999|client kill user nobody|client kill user default|client setinfo a b|client setinfo LIB-VER é
 module list|module|module foo|config set maxmemory 1 maxmemory 2|config set daemonize yes|config get cluster-enabled
@@ -37,9 +37,7 @@ module list|module|module foo|config set maxmemory 1 maxmemory 2|config set daem
 
 @pytest.fixture(scope="module")
 def redis(tmp_path_factory):
-    server = RealRedis(tmp_path_factory.mktemp("redis"))
-    server(b"config", b"set", b"appendonly", b"yes")
-    server(b"config", b"set", b"appendfsync", b"always")
+    server = RealRedis(tmp_path_factory.mktemp("redis"), options=["--appendonly", "yes", "--appendfsync", "always"])
     yield server
     server.close()
 
