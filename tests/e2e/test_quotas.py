@@ -101,8 +101,9 @@ def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases
         assert cache.config_set("maxmemory", "2Gi")
         assert cache.config_get("maxmemory") == {"maxmemory": str(2 << 30)}
         assert cache.config_set("maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
-        assert cache.config_get("maxmemory*") == {"maxmemory": str(MIB), "maxmemory-policy": "allkeys-lru"}
-        assert queue.config_get("maxmemory*") == {"maxmemory": "0", "maxmemory-policy": "noeviction"}
+        expected = {"maxmemory": str(MIB), "maxmemory-policy": "allkeys-lru"}
+        assert cache.config_get(*expected) == expected
+        assert queue.config_get(*expected) == {"maxmemory": "0", "maxmemory-policy": "noeviction"}
         events.subscribe("__keyevent@1__:evicted")
         assert events.get_message(timeout=60)["type"] == "subscribe"
         before = cache.info()["evicted_keys"]
