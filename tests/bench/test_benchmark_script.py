@@ -17,7 +17,7 @@ from bench.cluster import nodes
 from bench.cluster.nodes import Nodes
 from fastkv.chaos.ports import free_ports
 from fastkv.errors import Unavailable
-from tests.e2e.cluster import TOLERANT_ELECTION_MS
+from tests.framework.cluster import TOLERANT_ELECTION_MS
 
 pytestmark = pytest.mark.long
 

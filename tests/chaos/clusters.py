@@ -12,7 +12,7 @@ from unittest import mock
 from fastkv.chaos import namespaces
 from fastkv.chaos.cluster import Cluster, settings
 from fastkv.chaos.network import PrerequisiteError, ProxyNetwork
-from tests.e2e.cluster import TOLERANT_ELECTION_MS
+from tests.framework.cluster import TOLERANT_ELECTION_MS
 
 NAMES = ["node-1", "node-2", "node-3"]
 LIMIT_S = 60.0

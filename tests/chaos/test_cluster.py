@@ -121,7 +121,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 from fastkv.chaos.cluster import Cluster, settings
-from tests.e2e.cluster import TOLERANT_ELECTION_MS
+from tests.framework.cluster import TOLERANT_ELECTION_MS
 from fastkv.chaos.network import ProxyNetwork
 
 async def run():

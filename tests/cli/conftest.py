@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import Node, running_cluster
+from tests.framework.cluster import Node, running_cluster
 
 ROOT = Path(__file__).parent.parent.parent
 DRIVE = Path(__file__).parent / "local_cluster" / "fake_node_cli.py"

@@ -17,7 +17,7 @@ import pytest
 from fastkv.cli.bench import WORKLOADS
 from tests.cli.conftest import Fastkv
 from tests.cli.processes import ROOT, fastkv, pids
-from tests.e2e.cluster import Cluster, eventually, running_cluster
+from tests.framework.cluster import Cluster, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

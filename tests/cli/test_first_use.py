@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 import fastkv
 from fastkv.cli import cli
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 pytestmark = pytest.mark.e2e
 

@@ -13,7 +13,7 @@ import pytest
 from fastkv.client import connect
 from tests.cli.conftest import Fastkv
 from tests.cli.in_process import run
-from tests.e2e.cluster import Node, paused
+from tests.framework.cluster import Node, paused
 
 pytestmark = pytest.mark.e2e
 STUBBORN = "trap 'echo told' TERM; echo begun; while :; do sleep 0.05; done"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.cli import stages
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 def test_a_long_stage_prints_lines(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,7 +16,7 @@ import uvloop
 
 from fastkv.client.backoff import Backoff
 from tests.client.clock import Clock
-from tests.e2e.cluster import running_cluster
+from tests.framework.cluster import running_cluster
 
 TEST_TIMEOUT_S = 60.0
 

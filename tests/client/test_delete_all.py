@@ -8,7 +8,7 @@ import pytest
 
 import fastkv
 from tests.cli.in_process import run
-from tests.e2e.cluster import running_cluster
+from tests.framework.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.filterwarnings("error:delete_prefix")]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import fastkv
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 def test_every_write_can_give_a_key_a_time_to_live(address: str) -> None:

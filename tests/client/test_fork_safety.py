@@ -19,7 +19,7 @@ import fastkv
 from fastkv._core.codes import Opcode
 from tests.client.fake_node import FakeNode, threaded
 from tests.client.forks import LIMIT_S, ended
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 @pytest.fixture

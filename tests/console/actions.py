@@ -7,7 +7,7 @@ import json
 from urllib.parse import quote
 
 from tests.console.browser import Page
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 FITS = "document.documentElement.scrollWidth <= innerWidth"
 

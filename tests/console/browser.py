@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 WITHIN_S = 60.0
 START_WITHIN_S = 120.0

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv.chaos.ports import free_ports
 from tests.console.browser import Browser, Page
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 CONFIG = """
 limits:

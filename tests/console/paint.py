@@ -13,7 +13,7 @@ from pathlib import Path
 from fastkv.api.http.console import FILES
 from fastkv.chaos.ports import free_ports
 from tests.console.browser import Browser
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 PAINT = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
 RECEIVED = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.capacity import MIB, client, fill_disk, metric, on_small_disks
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -7,7 +7,7 @@ import redis
 
 from tests.console.actions import FITS, choose, opened, search
 from tests.console.browser import Page
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.console.actions import FITS, choose, console_of, listed, opened, path_of, search, store, stored
 from tests.console.browser import Page
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.console.actions import FITS, choose, opened, search
-from tests.e2e.cluster import eventually
 from tests.e2e.redis_collections import raw_redis
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 MARKUP = "<img src=x onerror=alert(1)>"

@@ -9,7 +9,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from tests.console.actions import opened
 from tests.console.browser import Page
-from tests.e2e.cluster import running_cluster
+from tests.framework.cluster import running_cluster
 
 pytestmark = pytest.mark.e2e
 

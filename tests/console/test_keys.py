@@ -9,7 +9,7 @@ import pytest
 import fastkv
 from tests.console.actions import MARKUP, choose, listed, opened, search, store, stored
 from tests.console.browser import Page
-from tests.e2e.cluster import Cluster, Node
+from tests.framework.cluster import Cluster, Node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

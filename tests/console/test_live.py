@@ -15,7 +15,7 @@ from fastkv.codec import LeaseOp
 from fastkv.wire.requests import MAX_LEASE_ID
 from tests.console.actions import MARKUP, opened, search
 from tests.console.browser import Page
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

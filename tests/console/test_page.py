@@ -12,7 +12,7 @@ import redis
 import fastkv
 from tests.console.actions import console_of
 from tests.console.browser import Page
-from tests.e2e.cluster import Cluster, Node, eventually, paused
+from tests.framework.cluster import Cluster, Node, eventually, paused
 
 pytestmark = pytest.mark.e2e
 

@@ -9,7 +9,7 @@ import pytest
 import fastkv
 from tests.console.actions import PASSWORD, authorization
 from tests.console.browser import Page
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -16,7 +16,7 @@ import yaml
 
 from fastkv.chaos.ports import free_ports
 from tests.deploy.engine import Engine, compose_command
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 ROOT = Path(__file__).parents[2]
 WITHIN_S = 240.0

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 START_LIMIT_S = 120.0
 COMMAND_LIMIT_S = 300.0

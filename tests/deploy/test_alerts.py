@@ -15,11 +15,11 @@ from tests.deploy import label_lists
 from tests.deploy.alert_cases import CASES, Fires, Quiet
 from tests.deploy.monitoring import EVERY_RULE, RULES
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
-from tests.e2e.cluster import eventually, running_cluster
 from tests.e2e.redis_collections import raw_redis
 from tests.e2e.scrape import Scrape
 from tests.failures_page import ALERT_SECTIONS
 from tests.fixtures.features import wait_for_version
+from tests.framework.cluster import eventually, running_cluster
 
 
 @pytest.mark.needs("promtool")

@@ -15,9 +15,9 @@ from fastkv.chaos.ports import free_ports
 from fastkv.version import __version__
 from tests.deploy.compose import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
 from tests.deploy.engine import Engine
-from tests.e2e.cluster import eventually
 from tests.e2e.readme import walk_through
 from tests.fixtures.release import content, keys_of, unpack
+from tests.framework.cluster import eventually
 
 # The image is made in the first test's setup: with debootstrap and a compiler, on a machine that may be busy.
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]

@@ -17,7 +17,7 @@ from fastkv.chaos.ports import free_ports
 from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S, composed
 from tests.deploy.engine import Engine, typed
 from tests.deploy.three_machines import blocks
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 

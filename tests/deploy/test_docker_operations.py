@@ -13,7 +13,7 @@ import pytest
 from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S
 from tests.deploy.engine import Engine, typed
 from tests.deploy.three_machines import blocks
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.offline.etcd_files import UNUSUAL
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]

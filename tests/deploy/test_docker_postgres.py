@@ -13,7 +13,7 @@ from tests.deploy.compose import ROOT, WITHIN_S, composed
 from tests.deploy.conftest import skip_loudly
 from tests.deploy.engine import Engine, EngineUnavailable
 from tests.deploy.postgres_image import postgres_image
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [
     pytest.mark.long,

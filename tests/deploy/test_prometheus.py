@@ -19,8 +19,8 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.deploy.monitoring import EXPRESSIONS, RULES, as_prometheus_gets_it
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
-from tests.e2e.cluster import Cluster, eventually, running_cluster
 from tests.e2e.scrape import Scrape
+from tests.framework.cluster import Cluster, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from fastkv.chaos.namespaces import NamespaceNetwork, enter
 from tests.deploy.compose import ROOT
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 NODES = ("node-1", "node-2", "node-3")
 LIMIT_S = 60.0

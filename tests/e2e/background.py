@@ -7,7 +7,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import ClassVar, Self
 
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 LIMIT_S = 60.0
 

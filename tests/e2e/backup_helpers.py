@@ -9,7 +9,7 @@ from typing import Any
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from tests.e2e.cluster import Cluster
+from tests.framework.cluster import Cluster
 
 SMALL_SEGMENTS = "storage:\n  segment_bytes: 65536\n"
 

@@ -13,7 +13,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.e2e.cluster import Cluster, Node
+from tests.framework.cluster import Cluster, Node
 
 MIB = 1 << 20
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.users import started
+from tests.framework.cluster import Cluster, running_cluster
 
 
 @pytest.fixture

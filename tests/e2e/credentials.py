@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Callable
 
 import fastkv
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 PASSWORD = "pass:word ü"
 Call = Callable[[fastkv.Client], object]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 
 
 def transfer_leadership(cluster: Cluster, node: Node) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 
 def add(at: Node, node: Node, **more: object) -> None:

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 README = (Path(__file__).parents[2] / "README.md").read_text()
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import redis
 
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 DEADLINE_MS = 4_000_000_000_000
 CELLS = [b"", b"\xff\0\r\n", "Zürich".encode(), b"x" * 70, b"y" * 5000, b"007"]

@@ -10,7 +10,7 @@ import pytest
 from fastkv.client.addresses import Address
 from tests.e2e import trace
 from tests.e2e.acknowledgements import WRITES_EACH, ack_of, early_acks, key_of, write
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [
     pytest.mark.e2e,

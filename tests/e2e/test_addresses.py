@@ -14,7 +14,7 @@ import pytest
 import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

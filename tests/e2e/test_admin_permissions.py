@@ -19,8 +19,8 @@ from fastkv.api.http import console, routes
 from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.chaos.ports import free_ports
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.credentials import PASSWORD, authorization, connected
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -24,8 +24,8 @@ from fastkv.client.settings import Settings
 from fastkv.errors import Overloaded, Unavailable
 from fastkv.wire.backup import BackupRequest, encode_backup_request
 from tests.e2e.backup_helpers import new_cluster, restore, restored_cluster, save, snapshot
-from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
+from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.storage.backups import files_no_longer_than
 from tests.storage.logs import patch
 

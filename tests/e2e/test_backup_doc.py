@@ -17,7 +17,7 @@ from fastkv.cli import cli
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
 from tests.e2e.backup_helpers import SMALL_SEGMENTS, new_cluster
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -20,8 +20,8 @@ import fastkv
 from fastkv.storage.backup_format import TRAILER_BYTES
 from tests.client.client_only import MISSING, ClientOnly
 from tests.e2e.backup_helpers import new_cluster
-from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.redis_collections import contents, fill, raw_redis
+from tests.framework.cluster import Cluster, running_cluster
 from tests.offline.etcd_files import UNUSUAL
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

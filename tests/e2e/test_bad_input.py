@@ -15,7 +15,7 @@ import pytest
 import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.config import Limits
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -16,7 +16,7 @@ from fastkv.errors import TransactionTooLarge
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.watch_stream import WatchStream
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900), pytest.mark.needs("prlimit")]
 

@@ -12,8 +12,8 @@ import pytest
 import fastkv
 from fastkv._core.loadgen.workload import Workload
 from fastkv.loadgen import runner
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -18,8 +18,8 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.net.ca import CertificateAuthority
 from tests.cli.in_process import run
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.shell import ACTIVATE, ROOT, Shell
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -11,7 +11,7 @@ import pytest
 import fastkv
 from fastkv.storage.backup_file import verify_backup
 from tests.client.client_only import COMMAND_PACKAGES, MISSING, ClientOnly
-from tests.e2e.cluster import Cluster, running_cluster
+from tests.framework.cluster import Cluster, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -13,8 +13,8 @@ import pytest
 import redis
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
-from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.users import add_user, as_redis, change
+from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = pytest.mark.e2e
 

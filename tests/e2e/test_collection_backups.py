@@ -16,9 +16,9 @@ from fastkv.offline.wal_dump import read_log
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.lmdb.snapshot import read_meta
 from tests.e2e.backup_helpers import new_cluster, restore, save
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.redis_collections import contents, fill, raw_redis
 from tests.fixtures.release import SMALL
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.storage.stores import OpenStore
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

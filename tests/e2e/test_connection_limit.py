@@ -22,8 +22,8 @@ from tests.api.etcd.raw import RawClient, framed
 from tests.cli.in_process import run
 from tests.e2e import tls, users
 from tests.e2e.capacity import metric, problems
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.credentials import PASSWORD, authorization
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

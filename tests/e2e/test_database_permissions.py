@@ -33,8 +33,8 @@ from fastkv.wire.client import (
 )
 from fastkv.wire.transactions import Compare, encode_lease_argument
 from fastkv.wire.watches import WatchRequest, decode_leases, encode_watch
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.users import add_user, as_admin, as_redis, authority_of, change, started
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

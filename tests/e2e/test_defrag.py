@@ -14,7 +14,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
 from tests.e2e.capacity import MIB, client, directory_bytes, etcdctl, metric
-from tests.e2e.cluster import Node, eventually, running_cluster
+from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -19,8 +19,8 @@ from fastkv.cli import cli
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.secure import error_of, wait_for_port
-from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.redis_collections import raw_redis
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 SLOW_SCRIPT = "-- nightly report\nlocal began = os.clock() while os.clock() - began < 0.2 do end"

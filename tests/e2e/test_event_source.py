@@ -11,7 +11,7 @@ from typing import IO, Any
 import pytest
 
 import fastkv
-from tests.e2e.cluster import FAST_ELECTIONS, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("npm")]
 

@@ -15,7 +15,7 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
 from tests.e2e.capacity import MIB, client, etcdctl, fill_disk, metric, on_small_disks, problems
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 from tests.redis.queues.application import Application
 from tests.redis.queues.libraries import LIBRARIES, Library
 

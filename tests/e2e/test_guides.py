@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from tests.api.etcd.secure import secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.redis.queues.packages import provide
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

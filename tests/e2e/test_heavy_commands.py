@@ -13,8 +13,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import metric
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 

@@ -13,8 +13,8 @@ import pytest
 
 from fastkv.api.redis.replies import encode
 from fastkv.codec import MAX_STEPS
-from tests.e2e.cluster import FAST_ELECTIONS, Node, eventually, running_cluster
 from tests.e2e.scrape import metric
+from tests.framework.cluster import FAST_ELECTIONS, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -13,8 +13,8 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.version import PROTOCOL_VERSION
 from tests.cli.in_process import run
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.members import until_voters
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

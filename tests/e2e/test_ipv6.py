@@ -11,7 +11,7 @@ import yaml
 import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
-from tests.e2e.cluster import START_TIMEOUT_S, Cluster, eventually
+from tests.framework.cluster import START_TIMEOUT_S, Cluster, eventually
 
 INTERFACES = Path("/proc/net/if_inet6")
 pytestmark = [

@@ -12,7 +12,7 @@ import pytest
 import fastkv
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
-from tests.e2e.cluster import Node, eventually, running_cluster
+from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -22,7 +22,7 @@ from fastkv.net.certificates import WILDCARD_NODE
 from tests.api.etcd.client import EtcdClient
 from tests.e2e import tls
 from tests.e2e.capacity import MIB, client, metric
-from tests.e2e.cluster import Cluster, paused, running_cluster
+from tests.framework.cluster import Cluster, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -9,9 +9,9 @@ import pytest
 import redis
 
 import fastkv
-from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.leadership import transfer_leadership
 from tests.e2e.load import Writers
+from tests.framework.cluster import Cluster, running_cluster
 
 pytestmark = pytest.mark.e2e
 

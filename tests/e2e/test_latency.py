@@ -17,8 +17,8 @@ from fastkv.chaos.ports import HOST, free_ports
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.secure import wait_for_port
-from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.scrape import Scrape
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 IDLE_S = 0.04

@@ -17,9 +17,9 @@ from fastkv.chaos.ports import free_ports
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.watch_stream import WatchStream
 from tests.e2e.backup_helpers import new_cluster, restore, save
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 from tests.e2e.slow_link import slow_link
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, running_cluster
 from tests.storage.postgres.server import PASSWORD
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]

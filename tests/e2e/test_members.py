@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 from tests.e2e.members import add, until_voters, voters
+from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

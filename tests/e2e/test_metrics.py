@@ -14,8 +14,8 @@ import pytest
 
 import fastkv
 from fastkv.version import __version__
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

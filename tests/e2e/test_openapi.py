@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, settings
 from schemathesis.specs.openapi.checks import negative_data_rejection, positive_data_acceptance
 
 from fastkv.config import parse_host_port
-from tests.e2e.cluster import running_cluster
+from tests.framework.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

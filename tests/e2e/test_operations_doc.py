@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -16,9 +16,9 @@ import fastkv
 from fastkv._core.redis.scan_cursors import cursor_for
 from fastkv.errors import PermissionDenied
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.cluster import Cluster, Node
 from tests.e2e.credentials import Call, txn
 from tests.e2e.users import add_user, as_redis, authority_of, change, connect, started
+from tests.framework.cluster import Cluster, Node
 
 pytestmark = pytest.mark.e2e
 

@@ -17,8 +17,8 @@ from fastkv.client.backup import Download
 from fastkv.client.settings import Settings
 from fastkv.errors import PermissionDenied
 from fastkv.service.authentication import hash_token
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.credentials import PASSWORD, Call, authorization, connected, txn
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -17,9 +17,9 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import PermissionDenied
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
-from tests.e2e.cluster import Cluster, eventually, paused
 from tests.e2e.credentials import authorization
 from tests.e2e.users import add_user, as_admin, as_redis, change, connect, started
+from tests.framework.cluster import Cluster, eventually, paused
 
 pytestmark = pytest.mark.e2e
 

@@ -14,7 +14,6 @@ import redis
 import fastkv
 from fastkv._core.codes import Status
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.leadership import transfer_leadership
 from tests.e2e.load import Writers
 from tests.e2e.redis_collections import fill, raw_redis
@@ -22,6 +21,7 @@ from tests.e2e.versions import cluster_versions, until_agreed
 from tests.faults.stale_reads import StaleReadChecker
 from tests.fixtures import checkouts, features, redis_state
 from tests.fixtures.release import SMALL, digest, unpack
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 

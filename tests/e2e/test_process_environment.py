@@ -13,8 +13,8 @@ import pytest
 
 from fastkv.chaos.ports import free_ports
 from fastkv.server.runtime import EXIT_TEMPFAIL
-from tests.e2e.cluster import START_TIMEOUT_S, Node, eventually
 from tests.e2e.shell import MAY_HAVE_NONE
+from tests.framework.cluster import START_TIMEOUT_S, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -15,8 +15,8 @@ import pytest
 
 from fastkv.cli.local_cluster.processes import running_nodes
 from tests.cli.conftest import free_range
-from tests.e2e.cluster import TOLERANT_ELECTION_MS, eventually
 from tests.e2e.shell import LIMIT_S, Shell
+from tests.framework.cluster import TOLERANT_ELECTION_MS, eventually
 
 pytestmark = pytest.mark.e2e
 

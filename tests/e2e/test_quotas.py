@@ -13,7 +13,7 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
 from tests.e2e.capacity import MIB, client, etcdctl, metric, problems
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

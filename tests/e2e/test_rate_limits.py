@@ -18,8 +18,8 @@ from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(120)]
 

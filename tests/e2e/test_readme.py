@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.readme import blocks, commands, elsewhere, walk_through
 from tests.e2e.shell import Shell
+from tests.framework.cluster import Cluster, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -22,8 +22,8 @@ from typing import Any
 import pytest
 
 import fastkv
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 from tests.e2e.lock_holder import LOCK, PLACES, SEMAPHORE
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -13,7 +13,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from tests.e2e.cluster import Cluster, running_cluster
+from tests.framework.cluster import Cluster, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -10,7 +10,7 @@ import redis
 
 from fastkv.chaos.ports import free_ports
 from tests.e2e.capacity import MIB
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("prlimit")]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.cluster import Cluster
 from tests.e2e.load import Writers
+from tests.framework.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

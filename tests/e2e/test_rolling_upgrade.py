@@ -24,11 +24,11 @@ from fastkv.client.transaction import Transaction
 from fastkv.errors import Unsupported
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, __version__
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 from tests.e2e.versions import SPOKEN, WITHIN_S, cluster_versions, held, until_agreed
 from tests.fixtures.raw_client import Answer, RawClient
 from tests.fixtures.release import FIRST, PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 

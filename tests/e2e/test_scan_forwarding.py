@@ -11,7 +11,7 @@ from itertools import cycle
 from urllib.parse import quote
 
 import fastkv
-from tests.e2e.cluster import Cluster, Node
+from tests.framework.cluster import Cluster, Node
 
 KEYS = 3500
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import redis
 
-from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.users import add_user, as_redis, change
+from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -12,7 +12,7 @@ import redis
 import fastkv
 from fastkv.chaos.ports import HOST, free_ports
 from tests.api.etcd.client import EtcdClient
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 SECRET = "QZQXJX"

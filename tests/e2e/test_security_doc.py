@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually
 from tests.e2e.shell import ACTIVATE, Shell
+from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(120)]
 

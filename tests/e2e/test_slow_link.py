@@ -9,8 +9,8 @@ import pytest
 
 import fastkv
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import running_cluster
 from tests.e2e.slow_link import slow_link
+from tests.framework.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

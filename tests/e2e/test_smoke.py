@@ -8,7 +8,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import fastkv
-from tests.e2e.cluster import FAST_ELECTIONS, eventually, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.smoke]
 

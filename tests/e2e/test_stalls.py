@@ -11,9 +11,9 @@ import pytest
 
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.scrape import metric
 from tests.e2e.tls import context, settings
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

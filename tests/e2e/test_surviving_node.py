@@ -12,8 +12,8 @@ import pytest
 import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.e2e.backup_helpers import SMALL_SEGMENTS, restore
-from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 from tests.e2e.members import add, until_voters
+from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -20,10 +20,10 @@ from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
 from tests.e2e.tls import context, settings
 from tests.e2e.versions import cluster_versions, held
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 

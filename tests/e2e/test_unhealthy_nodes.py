@@ -18,8 +18,8 @@ import fastkv
 from fastkv._core.codes import RECORD_HEADER_BYTES
 from fastkv._core.state.state_hash import hash_of
 from fastkv.storage.lmdb.format import META_KEY, NAMED_DATABASES, decode_meta, encode_meta
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

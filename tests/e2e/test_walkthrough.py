@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 
 import fastkv
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -12,7 +12,7 @@ import pytest
 
 import fastkv
 from tests.cli.in_process import run
-from tests.e2e.cluster import Node, eventually, running_cluster
+from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

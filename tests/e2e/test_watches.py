@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 
 pytestmark = pytest.mark.e2e
 

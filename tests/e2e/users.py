@@ -14,9 +14,9 @@ import fastkv
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.service.authentication import hash_token
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.credentials import PASSWORD, authorization
 from tests.e2e.tls import context, settings
+from tests.framework.cluster import Cluster, Node, eventually
 
 
 def started(directory_factory: pytest.TempPathFactory, version: int, users: str = "ab") -> Iterator[Cluster]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.fixtures.release import FIRST, PREVIOUS
+from tests.framework.cluster import Cluster, Node, eventually
 
 SPOKEN = {FIRST: 1, "9a73eff": 2, PREVIOUS: 8}
 """The newest version of the protocol that each of them speaks."""

@@ -22,9 +22,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.faults.injection import Place, Point, killing, places, watching
 from tests.faults.journal import DEADLINE_S, Journal, settled
+from tests.framework.cluster import Cluster, Node, eventually
 
 SETTINGS = """\
 raft: {election_timeout_ms: 1000, heartbeat_timeout_ms: 100, snapshot_log_bytes: 65536}

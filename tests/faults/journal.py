@@ -6,7 +6,7 @@ import http.client
 from dataclasses import dataclass, field
 from typing import Any
 
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 DEADLINE_S = 60.0
 """The timeout for anything that must eventually happen, even on a busy machine."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from fastkv.chaos.ports import free_ports
 from fastkv.chaos.proxy import PASS, Links, Rule
-from tests.e2e.cluster import Cluster, Node
+from tests.framework.cluster import Cluster, Node
 
 BLOCKED = Rule(blocked=True)
 

@@ -18,12 +18,12 @@ from typing import Any, Self
 
 import fastkv
 from tests.e2e.background import Background
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.faults import component_runs
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount
 from tests.faults.storage_node import run_in_process
 from tests.faults.storage_rounds import Outcome
+from tests.framework.cluster import Cluster, Node, eventually
 
 DEADLINE_S = 60.0
 SETTINGS = """

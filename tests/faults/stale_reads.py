@@ -18,7 +18,7 @@ from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 from fastkv.wire.client import decode_record, encode_get
 from tests.e2e.background import LIMIT_S, Background
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 
 KEY = "counter"
 PACE_S = 0.005

@@ -18,12 +18,12 @@ import redis
 
 from fastkv.storage.time_lag import read_lag
 from tests.e2e.background import LIMIT_S
-from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
 from tests.faults.network import LinkedCluster
 from tests.faults.stale_reads import PendingReads, StaleReadChecker
 from tests.faults.writes import write
+from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = [
     pytest.mark.e2e,

@@ -15,8 +15,8 @@ import pytest
 
 import fastkv
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import Node, eventually
 from tests.faults.corruption import BLOCK, CLUSTER, NODE, SEGMENT_BYTES, make
+from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e]
 

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.faults.crash_points import cluster_in
 from tests.faults.injection import failing, injected, needs_strace
 from tests.faults.journal import DEADLINE_S, Journal, settled
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace]
 

@@ -15,7 +15,7 @@ from fastkv.client import Client, connect
 from fastkv.storage.time_lag import read_lag, write_lag
 from tests.e2e.background import LIMIT_S
 from tests.e2e.backup_helpers import restored_cluster, save
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.faults.crash_points import SETTINGS, Receiver, cluster_in
 from tests.faults.journal import DEADLINE_S, Journal, settled
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

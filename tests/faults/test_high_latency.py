@@ -8,8 +8,8 @@ import pytest
 
 from fastkv.chaos.proxy import Rule
 from tests.e2e.background import LIMIT_S
-from tests.e2e.cluster import FAST_ELECTIONS, eventually
 from tests.faults.network import linked_cluster
+from tests.framework.cluster import FAST_ELECTIONS, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

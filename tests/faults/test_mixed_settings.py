@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.e2e.cluster import Node, eventually
 from tests.faults.network import LinkedCluster
+from tests.framework.cluster import Node, eventually
 
 pytestmark = pytest.mark.e2e
 

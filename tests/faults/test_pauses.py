@@ -18,9 +18,9 @@ from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 from fastkv.wire.client import decode_stale_prefix, encode_get
 from tests.e2e.background import LIMIT_S
-from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
 from tests.faults.stale_reads import PendingReads, StaleReadChecker
 from tests.faults.writes import write
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -12,9 +12,9 @@ import pytest
 
 from fastkv.chaos.ports import free_ports
 from fastkv.chaos.proxy import PASS, Rule
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.scrape import Scrape
 from tests.faults.network import BLOCKED, LinkedCluster, linked_cluster
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

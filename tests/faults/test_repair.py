@@ -19,8 +19,8 @@ import pytest
 import fastkv
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e import users
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.credentials import PASSWORD
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e]
 

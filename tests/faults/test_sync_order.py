@@ -14,11 +14,11 @@ from fastkv.client.addresses import Address
 from fastkv.raft.messages import APPEND_REPLY, VOTE, VOTE_REPLY
 from tests.e2e import trace
 from tests.e2e.acknowledgements import WRITES_EACH, early_acks, write
-from tests.e2e.cluster import Cluster, eventually
 from tests.faults.crash_points import SETTINGS
 from tests.faults.injection import needs_strace
 from tests.faults.journal import DEADLINE_S, Journal
 from tests.faults.sync_order import TRACED, Files, check_order
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, needs_strace]
 

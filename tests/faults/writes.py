@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 
 from tests.e2e.background import LIMIT_S
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 
 
 def write(cluster: Cluster, key: str, value: str, *, among: list[Node] | None = None) -> bool:

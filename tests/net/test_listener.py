@@ -19,7 +19,7 @@ from fastkv.net.certificates import (
     names_node,
 )
 from fastkv.net.listener import listen
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.net.echo import Echo, ask, certificates, client_context
 
 

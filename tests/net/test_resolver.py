@@ -138,6 +138,6 @@ def test_a_link_tries_each_address_of_a_name() -> None:
 
 
 def until(probe: Callable[[], bool]) -> None:
-    from tests.e2e.cluster import eventually
+    from tests.framework.cluster import eventually
 
     eventually(probe, within_s=PATIENT_S, what="the name is asked for again")

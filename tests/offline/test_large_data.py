@@ -15,8 +15,8 @@ import pytest
 
 from fastkv.offline.report import examine
 from tests.e2e.backup_helpers import save
-from tests.e2e.cluster import Cluster, eventually, running_cluster
 from tests.e2e.redis_collections import fill, raw_redis
+from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.offline.etcd_files import write_large_snapshot
 from tests.offline.limited import DATA_MIB, MIB, SIZES, run_limited
 from tests.storage.postgres.nodes import kill, storage

@@ -10,8 +10,8 @@ from pathlib import Path
 import redis
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.leadership import transfer_leadership
+from tests.framework.cluster import Cluster, Node, eventually
 
 HOST = "127.0.0.1"
 PATIENCE_S = 60

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.e2e.cluster import Cluster, running_cluster
+from tests.framework.cluster import Cluster, running_cluster
 
 
 @pytest.fixture(scope="module")

@@ -13,10 +13,10 @@ from redis.cache import CacheConfig
 
 import fastkv
 from tests.api.redis.served import Conversation, replies_to, run
-from tests.e2e.cluster import Cluster, eventually, paused, running_cluster
 from tests.e2e.leadership import transfer_leadership
 from tests.e2e.scrape import metric
 from tests.fixtures import checkouts, features
+from tests.framework.cluster import Cluster, eventually, paused, running_cluster
 from tests.redis.queues.cluster import queue_cluster
 
 pytestmark = pytest.mark.e2e

@@ -14,7 +14,7 @@ from django.core.cache.backends.redis import RedisCache
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY
 from tests.archives import extract
-from tests.e2e.cluster import Cluster
+from tests.framework.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 

@@ -12,7 +12,7 @@ import redis
 
 from fastkv.chaos.ports import free_ports
 from tests.cli.conftest import Fastkv
-from tests.e2e.cluster import Cluster
+from tests.framework.cluster import Cluster
 from tests.redis.cluster_port import HOST, PATIENCE_S, Ports, announced, leading_primary, redis_cli, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]

@@ -17,7 +17,7 @@ import redis
 from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
 
-from tests.e2e.cluster import FAST_ELECTIONS, eventually, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 

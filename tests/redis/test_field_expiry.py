@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.redis_collections import raw_redis
+from tests.framework.cluster import eventually
 from tests.redis.queues.cluster import queue_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from tests.e2e.capacity import client
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 

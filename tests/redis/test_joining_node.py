@@ -12,9 +12,9 @@ from redis.retry import Retry
 
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.credentials import PASSWORD, authorization
 from tests.e2e.tls import context, settings
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 

@@ -12,7 +12,7 @@ import redis
 from django.conf import UserSettingsHolder, global_settings, settings
 from django_redis.cache import RedisCache
 
-from tests.e2e.cluster import running_cluster
+from tests.framework.cluster import running_cluster
 from tests.redis.queues.packages import provide
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("large requests")]

@@ -16,7 +16,7 @@ from fastkv.chaos.cluster import Cluster as ChaosCluster
 from fastkv.chaos.network import ProxyNetwork
 from fastkv.chaos.ports import free_ports
 from fastkv.chaos.proxy import Rule
-from tests.e2e.cluster import Cluster, eventually, running_cluster
+from tests.framework.cluster import Cluster, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 

@@ -8,7 +8,7 @@ from threading import Event
 import pytest
 import redis
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 

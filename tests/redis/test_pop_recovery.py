@@ -11,7 +11,7 @@ import redis
 
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restored_cluster, save
-from tests.e2e.cluster import START_TIMEOUT_S, Cluster, Node, eventually, paused, running_cluster
+from tests.framework.cluster import START_TIMEOUT_S, Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

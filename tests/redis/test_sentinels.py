@@ -20,8 +20,8 @@ from fastkv.chaos.network import ProxyNetwork
 from fastkv.chaos.ports import free_ports
 from fastkv.chaos.proxy import Rule
 from tests.cli.import_export.following import running_redis, running_replica, running_sentinel
-from tests.e2e.cluster import Cluster, Node, eventually, paused
 from tests.fixtures import checkouts
+from tests.framework.cluster import Cluster, Node, eventually, paused
 from tests.redis.clients.writers import Writer
 from tests.redis.sentinel_models import MODELS, Address, Jedis, Model, StackExchangeRedis, addresses_of, fields_of
 

@@ -15,7 +15,7 @@ from redis import Redis
 from redis.backoff import ExponentialBackoff
 from redis.retry import Retry
 
-from tests.e2e.cluster import Cluster, running_cluster
+from tests.framework.cluster import Cluster, running_cluster
 
 pytestmark = pytest.mark.e2e
 

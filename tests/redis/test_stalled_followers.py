@@ -10,7 +10,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.e2e.cluster import paused, running_cluster
+from tests.framework.cluster import paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

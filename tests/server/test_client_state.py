@@ -37,7 +37,7 @@ from fastkv.loadgen import runner
 from fastkv.wire.watches import WatchRequest, encode_watch
 from tests.api.etcd.raw import RawClient, framed
 from tests.e2e.capacity import MIB, client, metric
-from tests.e2e.cluster import Cluster, eventually, running_cluster
+from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.server import heap_probe
 
 PATIENCE_S = 30

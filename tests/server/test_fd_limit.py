@@ -15,7 +15,7 @@ from fastkv.client.addresses import Address
 from fastkv.config import Limits, NodeConfig
 from fastkv.loadgen import runner
 from fastkv.server.fd_limit import RESERVED, raise_limit
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 CONFIG = NodeConfig(limits=Limits(connections=10_000))
 

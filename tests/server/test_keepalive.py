@@ -14,8 +14,8 @@ import redis
 import yaml
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import Node, eventually, running_cluster
 from tests.e2e.shell import MAY_HAVE_NONE
+from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

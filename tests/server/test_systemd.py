@@ -11,7 +11,7 @@ import pytest
 
 from fastkv.chaos.ports import free_ports
 from fastkv.server import systemd
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 PATIENT_S = 60
 

@@ -18,7 +18,7 @@ from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta, StoreUnavailable
 from fastkv.storage.lmdb.snapshot import LmdbIncomingSnapshot, pending_install
 from fastkv.storage.lmdb.store import Done, SnapshotDone
 from fastkv.storage.lmdb.verify import NO_LIMIT
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.sim.oracle import Violation
 from tests.storage.postgres.engines import Engine
 from tests.storage.stores import OpenStore

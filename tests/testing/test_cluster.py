@@ -15,7 +15,7 @@ from fastkv.cli.local_cluster.processes import running_nodes
 from fastkv.errors import ConfigError, FastKVError, Unavailable, ValueTooLarge
 from fastkv.testing import TemporaryCluster, plugin
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -11,7 +11,7 @@ import subprocess
 import threading
 
 from tests.api.etcd.client import TIMEOUT_S
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 class Background:

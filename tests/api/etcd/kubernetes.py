@@ -22,7 +22,7 @@ import pytest
 
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.net.ca import CA_CERT, CertificateAuthority
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 START_TIMEOUT_S = 180
 REQUEST_TIMEOUT_S = 90

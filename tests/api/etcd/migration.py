@@ -10,7 +10,7 @@ from pathlib import Path
 
 from fastkv.chaos.ports import HOST, free_ports
 from tests.api.etcd.conftest import running_etcd
-from tests.e2e.cluster import Cluster
+from tests.framework.cluster import Cluster
 
 
 def etcdctl(url: str, *arguments: object) -> str:

@@ -16,7 +16,7 @@ from fastkv.chaos.ports import HOST, free_ports
 from fastkv.net.ca import CertificateAuthority
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import SETTINGS
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 APISERVER = "kube-apiserver-etcd-client"
 PASSWORD = "pass.word"

@@ -23,7 +23,7 @@ from tests.api.etcd.gateway import fetch
 from tests.api.etcd.members import joining
 from tests.api.etcd.secure import wait_for_port
 from tests.api.etcd.watch_stream import WatchStream
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 needs_etcdctl = pytest.mark.needs("etcdctl")
 MIXIN_SERIES = """

@@ -19,7 +19,7 @@ from fastkv.service.authentication import hash_token
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.raw import RawClient, framed
 from tests.api.etcd.secure import APISERVER, PASSWORD, connect, error_of, log_in, secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -21,7 +21,7 @@ from tests.api.etcd.etcdctl import Etcdctl
 from tests.api.etcd.gateway import fetch
 from tests.api.etcd.members import joining
 from tests.api.etcd.watch_stream import WatchStream
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -17,7 +17,7 @@ from fastkv.api.etcd.schema import METHODS
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Failure
 from tests.core.serving_table import Node
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 @pytest.mark.e2e

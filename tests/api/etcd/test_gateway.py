@@ -17,7 +17,7 @@ from fastkv.api.etcd.schema import pb
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.gateway import b64, fetch, open_stream, post
 from tests.api.etcd.secure import PASSWORD, secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 def decode(body):

@@ -18,7 +18,7 @@ from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.gateway import b64, fetch
 from tests.api.etcd.raw import RawClient, framed
 from tests.api.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes, wait_for_port
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 HAPROXY = "/usr/sbin/haproxy"

@@ -12,7 +12,7 @@ from fastkv.chaos.ports import HOST, free_ports
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.kubernetes import START_TIMEOUT_S, program
 from tests.api.etcd.secure import APISERVER, connect, error_of, secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs(program("kubeadm"))]
 

@@ -13,7 +13,7 @@ import yaml
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.net.ca import CA_CERT, CertificateAuthority
 from tests.api.etcd.kubernetes import ApiError, EtcdTls, Kubernetes, needs_kubernetes
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [needs_kubernetes, pytest.mark.xdist_group("kubernetes")]
 

@@ -12,7 +12,7 @@ import pytest
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.kubernetes import Kubernetes, needs_kubernetes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("large ranges")]
 

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

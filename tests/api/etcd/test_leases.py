@@ -14,7 +14,7 @@ from fastkv.api.etcd.schema import pb
 from fastkv.service.results import Failure
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -22,7 +22,7 @@ from fastkv.service.upgrade import legacy_logins
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes
 from tests.api.etcd.watch_stream import WatchStream
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 TTL_S = 4
 

@@ -19,7 +19,7 @@ from fastkv.storage.backup_file import verify_backup
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.gateway import fetch, open_stream
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 def client_urls(client):

@@ -19,7 +19,7 @@ from fastkv.offline.etcd_snapshot import open_snapshot
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.migration import etcdctl, save_snapshot, serving
 from tests.e2e.backup_helpers import new_cluster, restore, restored_cluster, snapshot
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.needs("etcd"), pytest.mark.needs("etcdctl"), pytest.mark.xdist_group("etcd-migration")]
 

@@ -19,7 +19,7 @@ import pytest
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.gateway import fetch
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.postgres.server import USER, programs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600)]

@@ -12,7 +12,7 @@ from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.gateway import fetch
 from tests.api.etcd.secure import error_of
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 def test_a_missing_library_names_its_package(monkeypatch):

@@ -16,7 +16,7 @@ from fastkv.api.etcd import auth
 from fastkv.chaos.etcd_adapter import NOT_DONE_ERRORS
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 

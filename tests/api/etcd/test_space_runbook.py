@@ -18,7 +18,7 @@ from tests.api.etcd.migration import etcdctl, serving
 from tests.cli.in_process import run
 from tests.e2e import redis_collections
 from tests.e2e.capacity import MIB, client, directory_bytes, fill_disk, metric, mounted, problems
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 from tests.storage.postgres.nodes import storage
 from tests.storage.postgres.server import PASSWORD
 

@@ -23,7 +23,7 @@ from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.members import pid_of
 from tests.api.etcd.raw import RawClient, framed
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

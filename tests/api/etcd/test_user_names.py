@@ -19,7 +19,7 @@ from fastkv.chaos.ports import HOST
 from fastkv.cli import cli
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.secure import connect, error_of, log_in, secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("etcd-user-names")]
 

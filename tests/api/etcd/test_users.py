@@ -17,7 +17,7 @@ from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import running_etcd
 from tests.api.etcd.etcdctl import Etcdctl
 from tests.api.etcd.secure import connect, error_of, log_in, secure_nodes
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("etcdctl")]
 

@@ -21,7 +21,7 @@ from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import SETTINGS
 from tests.api.etcd.watch_stream import WatchStream
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
 

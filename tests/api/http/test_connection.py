@@ -17,7 +17,7 @@ from fastkv.api.http.protocol import State
 from fastkv.config import Limits
 from fastkv.service.rate_limits import RateLimiterRegistry
 from tests.api.http.harness import MakeApi, get, put, read_response, receive_all, release, split_responses
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 # -- order ------------------------------------------------------------------------------------------------------------
 

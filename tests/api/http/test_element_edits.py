@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from tests.e2e.cluster import running_cluster
 from tests.e2e.redis_collections import raw_redis
+from tests.framework.cluster import running_cluster
 
 pytestmark = pytest.mark.e2e
 TYPES = {

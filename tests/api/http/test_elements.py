@@ -11,7 +11,7 @@ import redis
 
 import fastkv
 from tests.console.actions import PASSWORD, authorization
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 
 
 def fastkv(node: Node, *arguments: str | Path, stdin: bytes = b"") -> tuple[int, bytes, str]:

@@ -20,8 +20,8 @@ from fastkv.chaos.ports import free_ports
 from fastkv.cli import cli
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from tests.api.redis.real_redis import RealRedis
-from tests.e2e.cluster import Node, eventually
 from tests.e2e.redis_collections import contents, raw_redis
+from tests.framework.cluster import Node, eventually
 
 PATIENCE_S = 120
 DATABASES = range(4)

@@ -26,9 +26,9 @@ from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import installed, redis_7_0
-from tests.e2e.cluster import Cluster, Node, running_cluster
 from tests.e2e.redis_collections import contents, fill, raw_redis
 from tests.fixtures.features import wait_for_version
+from tests.framework.cluster import Cluster, Node, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-collections")]
 

@@ -20,9 +20,9 @@ from fastkv.client import AsyncClient, connect
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
 from tests.cli.in_process import run
-from tests.e2e.cluster import Node, eventually, running_cluster
 from tests.e2e.redis_collections import raw_redis
 from tests.fixtures.features import PASSWORD, wait_for_version
+from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("complete imports")]
 

@@ -15,7 +15,7 @@ from fastkv.client import Client, Item, SyncScan
 from fastkv.errors import Compacted
 from fastkv.testing import TemporaryCluster
 from tests.api.redis.real_redis import installed, redis_7_0
-from tests.e2e.cluster import running_cluster
+from tests.framework.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-databases")]
 

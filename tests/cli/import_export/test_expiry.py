@@ -13,7 +13,7 @@ from click.testing import Result
 from fastkv.cli.import_export.records import to_base64
 from fastkv.client import AsyncClient, Client, Item, connect
 from tests.cli.in_process import run
-from tests.e2e.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -17,8 +17,8 @@ from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyEr
 from fastkv.cli.import_export.rdb import read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
-from tests.e2e.cluster import eventually
 from tests.e2e.redis_collections import raw_redis
+from tests.framework.cluster import eventually
 
 pytestmark = installed
 

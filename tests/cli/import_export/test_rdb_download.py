@@ -25,9 +25,9 @@ from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, installed, redis_7_0, request
 from tests.cli.import_export.command import fastkv as fastkv_command
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.redis_collections import DEADLINE_MS, contents, fill, raw_redis
 from tests.fixtures.features import wait_for_version
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.storage.postgres.server import PASSWORD
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.needs("redis-cli"), pytest.mark.xdist_group("cli-rdb")]

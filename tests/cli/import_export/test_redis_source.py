@@ -14,7 +14,7 @@ from tests.api.redis.real_redis import installed, redis_7_0
 from tests.cli.import_export.command import fastkv
 from tests.cli.import_export.following import running_redis
 from tests.cli.in_process import run
-from tests.e2e.cluster import eventually, running_cluster
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, installed]
 

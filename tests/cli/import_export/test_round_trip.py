@@ -14,7 +14,7 @@ import pytest
 from fastkv.cli.output import as_fields
 from fastkv.client import Client, connect
 from tests.cli.import_export.command import fastkv
-from tests.e2e.cluster import Node, eventually, running_cluster
+from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 

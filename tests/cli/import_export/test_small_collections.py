@@ -14,9 +14,9 @@ from fastkv.cli.import_export.resp_client import Connection
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import installed
 from tests.cli.import_export.following import running_redis
-from tests.e2e.cluster import Node, running_cluster
 from tests.e2e.redis_collections import contents, raw_redis
 from tests.fixtures.features import wait_for_version
+from tests.framework.cluster import Node, running_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -12,7 +12,7 @@ import pytest
 
 from fastkv.version import PROTOCOL_VERSION
 from tests.cli.processes import fastkv
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 WITHIN_S = 60.0

@@ -21,7 +21,7 @@ from fastkv.config import HostPort
 from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv
 from tests.cli.processes import pids
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -10,7 +10,7 @@ import pytest
 
 import fastkv
 from tests.client.forks import ended
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 def test_a_forked_child_has_no_lock_of_its_parent_s(address: str) -> None:

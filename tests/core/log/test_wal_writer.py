@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.log.wal_writer import BATCH_BOUNDS, FSYNC_BOUNDS_S, WalWriter
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 FILE_BYTES = 1 << 20
 

@@ -11,7 +11,7 @@ from fastkv.version import __version__
 from tests.deploy.compose import ROOT
 from tests.deploy.helm.chart import CHART, extract_first_chart
 from tests.deploy.helm.machine import IPV4, S3, S3_KEYS, WITHIN_S, booted, rclone, sh, start, start_s3
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 VALUES = {
     "image": {"tag": __version__},

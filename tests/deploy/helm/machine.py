@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.api.etcd.kubernetes import Kubernetes, program
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 
 class Network(NamedTuple):

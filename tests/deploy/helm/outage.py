@@ -6,7 +6,7 @@ import sys
 from tests.deploy.helm.chart import CHART
 from tests.deploy.helm.lifecycle import VALUES, Release, check_advertised_addresses, check_quotas
 from tests.deploy.helm.machine import IPV6, WITHIN_S, booted, sh
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 LIKE_OPENSHIFT = {"runAsUser": 1000660000, "runAsGroup": 0, "fsGroup": 1000660000}
 TOLERATE = "--set tolerations[0].key=broken,tolerations[0].operator=Exists"

@@ -5,7 +5,7 @@ import subprocess
 import uuid
 from pathlib import Path
 
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 KERNEL_SETTINGS = {
     "vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,

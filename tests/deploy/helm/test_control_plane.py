@@ -8,7 +8,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from tests.api.etcd.kubernetes import Kubernetes, needs_kubernetes
 from tests.deploy.helm.chart import CHART, extract_first_chart
-from tests.e2e.cluster import eventually, running_cluster
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs("helm"), needs_kubernetes]
 NAMESPACE = "/api/v1/namespaces/default"

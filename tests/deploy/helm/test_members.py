@@ -10,7 +10,7 @@ from fastkv.net.ca import CertificateAuthority
 from tests.deploy.helm.chart import CHART, pod_of, render
 from tests.deploy.manifests import run_in_pod
 from tests.e2e import tls
-from tests.e2e.cluster import START_TIMEOUT_S, Cluster, eventually
+from tests.framework.cluster import START_TIMEOUT_S, Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 

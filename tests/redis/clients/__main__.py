@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.e2e.cluster import FAST_ELECTIONS
+from tests.framework.cluster import FAST_ELECTIONS
 from tests.redis.clients.guide import ROWS, RUNS_CLIENT
 from tests.redis.clients.scenario import FAULTS, writing_clients
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.e2e.cluster import Node, eventually, paused
+from tests.framework.cluster import Node, eventually, paused
 from tests.redis.clients.cluster_models import MODELS, WriteFailed
 from tests.redis.cluster_port import HOST, leading_primary, serving
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Node
+from tests.framework.cluster import Node
 from tests.redis.clients.guide import CLUSTER, ROWS, RUNS_CLIENT, Row
 from tests.redis.clients.scenario import FAULTS, Scenario, writing_clients
 from tests.redis.clients.writers import LIBRARIES

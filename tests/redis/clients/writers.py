@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.redis.queues.packages import provide
 
 PROGRAMS = Path(__file__).parent / "programs"

@@ -9,7 +9,7 @@ from pathlib import Path
 import yaml
 
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.cluster import FAST_ELECTIONS, START_TIMEOUT_S, Cluster, eventually, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, START_TIMEOUT_S, Cluster, eventually, running_cluster
 
 
 @contextmanager

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.e2e.cluster import Cluster, Node
 from tests.e2e.leadership import transfer_leadership
+from tests.framework.cluster import Cluster, Node
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import forwarding

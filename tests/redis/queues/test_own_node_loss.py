@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.e2e.cluster import Cluster
+from tests.framework.cluster import Cluster
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import forwarding

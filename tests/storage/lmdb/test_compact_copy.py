@@ -11,7 +11,7 @@ from fastkv._core.internal_key import internal_key
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.lmdb import compact_copy
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.stores import OpenStore
 
 

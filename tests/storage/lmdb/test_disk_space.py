@@ -15,7 +15,7 @@ from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.errors import can_grow
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.stores import OpenStore
 
 MIB = 1 << 20

@@ -14,7 +14,7 @@ from fastkv.storage.lmdb import in_place, preallocation
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.verify import NO_LIMIT, read_metas, verify
 from tests.e2e.capacity import mounted
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.snapshots import snapshot_of, whole
 from tests.storage.stores import Items, OpenStore, changes_of
 from tests.storage.streams import StreamClient, begin, take_all

@@ -21,7 +21,7 @@ from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.verify import StoreReport
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.snapshots import finish, numbered, snapshot_of, whole
 from tests.storage.stores import OpenStore
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import StoreMeta, StoreUnavailable
 from fastkv.storage.postgres.mirror import PostgresMirror
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 
 Contents = tuple[StoreMeta, dict[bytes, bytes | None]]
 

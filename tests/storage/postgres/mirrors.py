@@ -8,7 +8,7 @@ from dataclasses import replace
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.postgres.mirror import PostgresMirror
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.postgres.server import PASSWORD, Server
 
 NOTHING = Changes(tuple)

@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 
 from tests.e2e.backup_helpers import snapshot
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually
 from tests.storage.postgres.mirrors import until_released
 from tests.storage.postgres.server import Server
 

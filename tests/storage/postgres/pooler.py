@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import eventually
+from tests.framework.cluster import eventually
 from tests.storage.postgres.server import PASSWORD, USER, Server
 
 PGBOUNCER = "/usr/sbin/pgbouncer"

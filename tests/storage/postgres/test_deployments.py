@@ -22,7 +22,7 @@ from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.postgres.tables import read_tables
 from fastkv.storage.postgres.writer_lease import advisory_lock_key
 from tests.cli.conftest import free_range
-from tests.e2e.cluster import Cluster, running_cluster
+from tests.framework.cluster import Cluster, running_cluster
 from tests.storage.postgres.mirrors import NOTHING, opened, record, rows, settings, write
 from tests.storage.postgres.nodes import SCHEMA_1, refusal_of, restore_from, storage, until_shown
 from tests.storage.postgres.pooler import PGBOUNCER, running_pooler

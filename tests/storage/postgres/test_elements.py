@@ -18,7 +18,7 @@ import redis
 import fastkv
 from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.postgres.rows import as_text
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.offline.every_record import LONG_KEY
 from tests.storage.postgres.mirrors import opened, record, settings, write
 from tests.storage.postgres.nodes import kill, restore_from, shown, storage

@@ -21,7 +21,7 @@ from fastkv.offline.check import check
 from fastkv.raft import Membership
 from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.postgres.rows import MAX_INDEXED_KEY_BYTES, with_type
-from tests.e2e.cluster import Cluster
+from tests.framework.cluster import Cluster
 from tests.kv.restartable import RestartableState
 from tests.offline.every_record import (
     AFTER_UPGRADE,

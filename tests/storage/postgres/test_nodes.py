@@ -18,8 +18,8 @@ from fastkv.cli import cli
 from fastkv.errors import OutcomeUnknown, Overloaded
 from tests.cli.conftest import free_range
 from tests.e2e.backup_helpers import restore, save
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.storage.postgres.nodes import refusal_of, shown, storage, until_shown
 from tests.storage.postgres.server import PASSWORD, Server
 

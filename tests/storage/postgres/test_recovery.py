@@ -18,7 +18,7 @@ from fastkv.offline.check import check
 from fastkv.raft import Membership
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restore, save, snapshot
-from tests.e2e.cluster import Cluster, eventually, running_cluster
+from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.storage.postgres.nodes import SCHEMA_1, kill, refusal_of, restore_from, shown, storage, until_shown
 from tests.storage.postgres.server import PASSWORD, Server
 

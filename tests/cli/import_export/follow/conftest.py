@@ -9,9 +9,9 @@ import pytest
 
 from fastkv.version import PROTOCOL_VERSION
 from tests.cli.import_export.following import Source, running_redis
-from tests.e2e.cluster import Node, running_cluster
 from tests.e2e.redis_collections import raw_redis
 from tests.fixtures.features import wait_for_version
+from tests.framework.cluster import Node, running_cluster
 
 
 @pytest.fixture(scope="package")

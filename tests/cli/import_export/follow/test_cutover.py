@@ -12,7 +12,7 @@ from fastkv.cli.import_export.follow.deadlines import HOLD_MS
 from tests.api.redis.real_redis import NEWER_SERVERS, VALKEY_9, installed
 from tests.cli.import_export.follow.faults import before_the_pause, fail_in_the_pause
 from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, run, running_redis
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
 

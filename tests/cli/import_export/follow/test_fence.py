@@ -22,7 +22,7 @@ from tests.cli.import_export.following import (
     running_replica,
     running_sentinel,
 )
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
 

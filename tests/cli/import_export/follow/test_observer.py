@@ -10,7 +10,7 @@ import redis
 
 from tests.api.redis.real_redis import NEWER_SERVERS, installed
 from tests.cli.import_export.following import PATIENCE_S, Import, Source, running_redis, running_replica
-from tests.e2e.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
 
