@@ -2,7 +2,6 @@
 
 * `compare`: fastkv against etcd, Redis and a C baseline
 * `cluster`: scaling, failover, restarts and other scenarios
-* `features`: the cost of watches, TTLs and leases
 * `profile`: where a request spends its time
 * `micro`: micro-benchmarks of the compiled modules and Raft
 * `processes`, `machine`, `charts`: server processes, the machine description and SVG charts

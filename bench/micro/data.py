@@ -20,7 +20,6 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.state.apply import Table
 
 KEYS = 100_000
-KEY_BYTES = 16
 VALUE_BYTES = 128
 SIZES = (1, 16, 1024)
 """Entries per batch under light, moderate and full load."""

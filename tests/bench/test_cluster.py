@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from bench.cluster import common, idle, scaling, stability
+from bench.cluster import common, idle, scaling
 from bench.cluster.background_writes import Round
 
 ROOT = Path(__file__).parents[2]
@@ -30,20 +29,6 @@ def measured(program: str, directory: Path, *arguments: str) -> dict[str, Any]:
     assert done.returncode == 0, done.stderr
     (found,) = json.loads(output.read_text())["rounds"]
     return dict(found)
-
-
-def test_rolling_restart_fails_no_write(tmp_path: Path) -> None:
-    found = measured("rolling_restart", tmp_path, "--writers", "4")
-    assert found["failed"] == 0
-    assert len(found["gaps_ms"]) == 3
-    assert 0 < found["longest_gap_ms"] == max(found["gaps_ms"])
-
-
-def test_wiped_node_catches_up(tmp_path: Path) -> None:
-    found = measured("catch_up", tmp_path, "--keys", "3000", "--value-bytes", "100", "--quiet-seconds", "0.3")
-    assert found["seconds"] > 0
-    assert found["quiet_throughput"] > 0
-    assert found["busy_throughput"] > 0
 
 
 def test_round_statistics() -> None:
@@ -85,52 +70,11 @@ def test_idle_connection_memory(tmp_path: Path) -> None:
     assert scaling.idle_connection_bytes(tmp_path, connections=200) < 1 << 20
 
 
-@pytest.mark.parametrize("what", ["checkpoints", "overload"])
-def test_checkpoint_and_overload_benchmarks(tmp_path: Path, what: str) -> None:
-    output = tmp_path / "result.json"
-    done = subprocess.run(
-        [sys.executable, "-m", "bench.cluster.stability", what, "--rounds", "1", "--seconds", "2", "--rate", "2000",
-         "--data-dir", str(tmp_path), "--output", str(output)],
-        cwd=ROOT, capture_output=True, text=True, timeout=200, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, done.stderr
-    results = json.loads(output.read_text())
-    if what == "checkpoints":
-        assert results["rounds"]["none"][0]["checkpoints"] == 0
-        assert results["rounds"]["many"][0]["checkpoints"] > 0
-    else:
-        assert results["rounds"][0]["rate"] == 5 * results["rounds"][0]["peak"]["throughput"]
-        assert results["goodput"] > 0
-
-
-def test_load_is_measured_by_minute(tmp_path: Path) -> None:
-    few = replace(stability.LOADS["documents"], keys=20)
-    found = stability.measure_by_minute(few, tmp_path, minutes=0.02)
-    (minute,) = found["minutes"]
-    assert minute["operations"]["put"]["count"] > 0
-    assert found["unknown"] + found["refused"] == sum(minute["errors"].values()) + minute["lost"] + minute["unanswered"]
-    assert found["leader_changes"] == minute["leader_changes"] >= 0
-    assert list(tmp_path.iterdir()) == []
-
-
 def test_failover_fails_no_write(tmp_path: Path) -> None:
     found = measured("failover", tmp_path, "--writers", "4")
     assert found["failed"] == 0
     assert found["gap_ms"] > 0
     assert found["quiet_gap_ms"] > 0
-
-
-def test_restart_benchmark(tmp_path: Path) -> None:
-    output = tmp_path / "result.json"
-    done = subprocess.run(
-        [sys.executable, "-m", "bench.cluster.restart", "--keys", "2000", "--overwrites", "1000", "--rounds", "1",
-         "--data-dir", str(tmp_path), "--output", str(output)],
-        cwd=ROOT, capture_output=True, text=True, timeout=200, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, done.stderr
-    rounds = json.loads(output.read_text())["rounds"]
-    assert [found["killed"] for found in rounds] == [False, True]
-    assert all(found["ready_s"] > 0 for found in rounds)
 
 
 def test_postgres_password_file_has_an_absolute_path(

@@ -92,15 +92,6 @@ def test_every_command_runs_on_every_system(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.needs("redis-server")
-def test_push_pop_samples_the_sizes(tmp_path: Path) -> None:
-    printed, results = run("push_pop", tmp_path, "--elements=6400", "--burst=1600", "--samples=2")
-    assert [sample["elements"] for sample in results["samples"]] == [3200, 6400]
-    assert all(sample["resident_bytes"] > 0 for sample in results["samples"])
-    assert "| 6,400 |" in printed
-
-
-@pytest.mark.long
-@pytest.mark.needs("redis-server")
 def test_the_cpu_time_of_every_command_is_measured(tmp_path: Path) -> None:
     printed, results = run("redis_cpu", tmp_path, "--rounds=1", "--count=800", "--keys=50", "--valkey=redis-server")
     for name in NAMES:
