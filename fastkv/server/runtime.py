@@ -103,6 +103,8 @@ async def _serve(config: NodeConfig) -> int:
         config.data_dir, cluster=config.cluster.name, node_id=config.node_id
     ) as directory:
         runtime = Runtime(config, directory)
+        for number in signals.stop_signals():
+            asyncio.get_running_loop().add_signal_handler(number, runtime.stop)
         try:
             await runtime.start()
             await asyncio.to_thread(systemd.notify, systemd.READY, "STATUS=serving")
@@ -247,8 +249,6 @@ class Runtime:
     async def start(self) -> None:
         """Start listening, dial the peers, and start the ticker."""
         config = self.config
-        for number in signals.stop_signals():
-            self._loop.add_signal_handler(number, self._stop, 0)
         self._history_transfer.start()
         await self._listen("the binary protocol", self.binary.start, config.server.host, config.server.raft_port)
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
@@ -344,7 +344,8 @@ class Runtime:
                 self.config.server.host,
             )
 
-    def _stop(self, status: int) -> None:
+    def stop(self, status: int = 0) -> None:
+        """Request a shutdown with this exit status."""
         if not self.stopped.done():
             self.stopped.set_result(status)
 
@@ -356,7 +357,7 @@ class Runtime:
         """Stop with exit status 0, because the cluster has removed this node."""
         if not self.stopped.done():
             log.warning("stopping: %s. To rejoin, empty %s and add the node again", text, self.config.data_dir)
-            self._stop(0)
+            self.stop()
 
     async def drain(self) -> None:
         """Prepare a graceful shutdown: transfer leadership and complete the accepted requests.

@@ -84,9 +84,9 @@ class Node:
 
     def kill(self) -> None:
         """Send SIGKILL and wait for the process to exit."""
-        assert self.process is not None
-        self.process.kill()
-        self.process.wait()
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
 
     def stop(self) -> int:
         """Send SIGTERM and return the exit status."""
@@ -153,7 +153,8 @@ class Cluster:
     """Several nodes with one configuration file."""
 
     def __init__(
-        self, directory: Path, nodes: int = 3, *, extra: str = "", ports: Sequence[int] | None = None
+        self, directory: Path, nodes: int = 3, *, extra: str = "", ports: Sequence[int] | None = None,
+        in_process: bool = False,
     ) -> None:
         """Write the configuration. `extra` is more YAML; `ports` lets nodes keep the ports of an earlier run.
 
@@ -169,17 +170,23 @@ class Cluster:
         )
         sections = yaml.safe_load(extra) or {}
         raft = sections.pop("raft", {})
+        own = "".join(f"  {key}: {json.dumps(value)}\n" for key, value in sections.pop("cluster", {}).items())
         if nodes > 1:
             raft.setdefault("election_timeout_ms", TOLERANT_ELECTION_MS)
         config = directory / "cluster.yaml"
         config.write_text(      # `raft` comes first, so that tests can append nodes to the file
             f'{_to_yaml({"raft": raft} if raft else {})}'
-            f'cluster:\n  name: "test-{directory.name}"\n  bootstrap_id: "node-1"\n'
+            f'cluster:\n{own}  name: "test-{directory.name}"\n  bootstrap_id: "node-1"\n'
             f'  data_dir: "{directory / "data"}"\n  nodes:\n{listing}{_to_yaml(sections)}'
         )
         self.config = config
+        kind = Node
+        if in_process:
+            from tests.framework.in_process import InProcessNode  # it imports this module, and the whole server
+
+            kind = InProcessNode
         self.nodes = {
-            name: Node(name, config, ports[2 * i + 1], ports[2 * i], directory) for i, name in enumerate(names)
+            name: kind(name, config, ports[2 * i + 1], ports[2 * i], directory) for i, name in enumerate(names)
         }
 
     def __iter__(self) -> Iterator[Node]:
@@ -208,8 +215,7 @@ class Cluster:
 
     def close(self) -> None:
         for node in self:
-            if node.running:
-                node.kill()
+            node.kill()
 
     def leader(self, *, among: list[Node] | None = None, within_s: float = START_TIMEOUT_S) -> Node:
         """Wait until the running nodes, or those in `among`, agree on a leader, and return it."""
@@ -246,9 +252,9 @@ def paused(*nodes: Node) -> Iterator[None]:
 
 
 @contextmanager
-def running_cluster(directory: Path, nodes: int = 3, *, extra: str = "") -> Iterator[Cluster]:
+def running_cluster(directory: Path, nodes: int = 3, *, extra: str = "", in_process: bool = False) -> Iterator[Cluster]:
     """Start a cluster, wait for a leader, and kill the nodes on exit."""
-    cluster = Cluster(directory, nodes, extra=extra)
+    cluster = Cluster(directory, nodes, extra=extra, in_process=in_process)
     try:
         cluster.start()
         yield cluster
