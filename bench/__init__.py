@@ -1,8 +1,8 @@
 """Benchmarks. README.md in this directory lists the commands.
 
 * `compare`: fastkv against etcd, Redis and a C baseline
-* `cluster`: scaling, failover, restarts and other scenarios
+* `cluster`: scaling, failover, backups and other scenarios
 * `profile`: where a request spends its time
 * `micro`: micro-benchmarks of the compiled modules and Raft
-* `processes`, `machine`, `charts`: server processes, the machine description and SVG charts
+* `processes`, `machine`: server processes and the description of the machine
 """

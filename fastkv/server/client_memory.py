@@ -28,7 +28,9 @@ GROWTH_SHARE = 4
 REPLY_COPIES = 8
 """A large value may take this multiple of its size until it is sent, as JSON does."""
 MIN_REPLY_SHARE = 1024
-"""This fraction of the budget may be read per `check` in any case, so clients that do not read stop no others."""
+"""This fraction of the budget may be read per `check` as long as the clients are within their share."""
+STALL_S = 2.0
+"""Large replies wait this long for clients over their share to read as much again; then those are disconnected."""
 
 
 class Evictable(Protocol):
@@ -47,8 +49,10 @@ class ClientMemory:
     def __init__(self, budget: MemoryBudget, measure: Callable[[], Iterable[tuple[int, Evictable]]]) -> None:
         self._budget, self._measure = budget, measure
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
-        self._next_check = self._next_sweep = 0.0
+        self._next_check = self._next_sweep = self._next_count = self._stalled_at = 0.0
         self._sweep_at_bytes = 0
+        self._backlog_bytes = 0
+        """What the clients held when they last made progress, or 0 if they are within their share."""
         self._is_refill_due, self._reply_bytes_left = True, 0
         self._has_rlimit = has_rlimit()
         self.evicted = 0
@@ -76,13 +80,31 @@ class ClientMemory:
         if self._is_refill_due:
             target_bytes = self._budget.pressure_bytes - self._budget.client_bytes      # well before any eviction
             room_bytes = (target_bytes - self._used_bytes()) // REPLY_COPIES
-            debt_bytes = max(0, -self._reply_bytes_left)
-            self._reply_bytes_left = max(room_bytes, self._budget.share(1) // MIN_REPLY_SHARE) - debt_bytes
+            min_bytes = self._budget.share(1) // MIN_REPLY_SHARE
+            if room_bytes < min_bytes:
+                room_bytes = 0 if self._has_backlog(min_bytes) else min_bytes
+            else:
+                self._backlog_bytes = 0
+            self._reply_bytes_left = room_bytes + min(0, self._reply_bytes_left)
             self._is_refill_due = False
         if self._reply_bytes_left <= 0:
             return False
         self._reply_bytes_left -= nbytes
         return True
+
+    def _has_backlog(self, progress_bytes: int) -> bool:
+        """Return whether the clients hold more than their share. Disconnect some if they have stopped reading."""
+        began = time.monotonic()
+        if began >= self._next_count:
+            held_bytes = sum(nbytes for nbytes, _ in self._measure())
+            if held_bytes <= self._budget.client_bytes:
+                self._backlog_bytes = 0
+            elif not self._backlog_bytes or held_bytes <= self._backlog_bytes - progress_bytes:
+                self._backlog_bytes, self._stalled_at = held_bytes, began + STALL_S
+            elif began >= self._stalled_at:
+                self._sweep()
+            self._next_count = began + SWEEP_SHARE * (time.monotonic() - began)
+        return self._backlog_bytes > 0
 
     def _used_bytes(self) -> int:
         _, resident, shared, _, _, reserved, _ = map(int, os.pread(self._statm, 256, 0).split())

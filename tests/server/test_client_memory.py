@@ -6,7 +6,7 @@ import mmap
 from contextlib import closing
 from types import SimpleNamespace
 
-from fastkv.config.memory_budget import MIB
+from fastkv.config.memory_budget import MIB, MemoryBudget
 from fastkv.server import client_memory
 
 
@@ -31,3 +31,22 @@ def test_growing_memory_ends_the_pause_after_a_slow_sweep(monkeypatch):
         assert [sweeps_after_a_check() for _ in range(2)] == [1, 1]
         buffers.write(bytes(len(buffers)))
         assert sweeps_after_a_check() == 2
+
+
+def test_large_replies_wait_for_clients_that_read_and_displace_those_that_do_not(monkeypatch):
+    state = SimpleNamespace(now_s=0.0, unread=100 * MIB)
+    client = SimpleNamespace(get_extra_info=str, abort=lambda: setattr(state, "unread", 0))
+
+    def admits_a_second_later(*, read):
+        state.now_s, state.unread = state.now_s + 1, state.unread - read
+        memory.check()
+        return memory.admit_reply(1)
+
+    monkeypatch.setattr(client_memory, "time", SimpleNamespace(monotonic=lambda: state.now_s))
+    with closing(client_memory.ClientMemory(MemoryBudget(256 * MIB), lambda: [(state.unread, client)])) as memory:
+        monkeypatch.setattr(memory, "_used_bytes", lambda: 170 * MIB)
+        assert [admits_a_second_later(read=10 * MIB) for _ in range(7)] == [False] * 6 + [True]
+        assert memory.evicted == 0
+        state.unread = 100 * MIB
+        assert [admits_a_second_later(read=1000) for _ in range(4)] == [False, False, False, True]
+        assert memory.evicted == 1
