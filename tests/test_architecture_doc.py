@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 PAGES = sorted((ROOT / "docs" / "architecture").glob("*.md"))
@@ -57,15 +55,15 @@ def test_a_directory_without_init_is_reported(tmp_path: Path) -> None:
     assert missing_init(tmp_path) == [tmp_path / "bad"]
 
 
-@pytest.mark.parametrize("pattern", FILES)
-def test_a_named_file_is_there(pattern: str) -> None:
-    assert list(PACKAGE.glob(pattern))
+def test_a_named_file_is_there() -> None:
+    for pattern in FILES:
+        assert list(PACKAGE.glob(pattern)), pattern
 
 
-@pytest.mark.parametrize(("path", "place"), PLACES, ids=[f"{path}-{place}" for path, place in PLACES])
-def test_a_named_function_is_there(path: str, place: str) -> None:
-    source = (PACKAGE / path).read_text()
-    assert all(defines(source, name) for name in place.split("."))
+def test_a_named_function_is_there() -> None:
+    for path, place in PLACES:
+        source = (PACKAGE / path).read_text()
+        assert all(defines(source, name) for name in place.split(".")), f"{path}: {place}"
 
 
 def test_the_check_can_fail() -> None:
@@ -77,8 +75,8 @@ def test_the_check_can_fail() -> None:
     assert not defines("    self.take(frame)\n", "take")
 
 
-@pytest.mark.parametrize(("where", "name"), RULES)
-def test_a_rule_of_consensus_is_where_the_page_says(where: str, name: str) -> None:
+def test_a_rule_of_consensus_is_where_the_page_says() -> None:
     sources = {path.stem: path.read_text() for path in (PACKAGE / "raft").glob("*.py")}
-    places = [sources[where]] if where in sources else [text for text in sources.values() if defines(text, where)]
-    assert any(defines(text, name) for text in places)
+    for where, name in RULES:
+        places = [sources[where]] if where in sources else [text for text in sources.values() if defines(text, where)]
+        assert any(defines(text, name) for text in places), f"{where}.{name}"

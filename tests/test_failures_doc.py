@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
 import yaml
 
 from fastkv._core.codes import Status
@@ -35,18 +34,18 @@ def rows(name: str) -> list[list[str]]:
     return [row for row in ROWS if row[0] == f"`{name}`"]
 
 
-@pytest.mark.parametrize("name", ALERTS)
-def test_every_alert_has_one_section_that_says_what_to_do(name: str) -> None:
-    (text,) = [text for heading, text in ALERT_SECTIONS if heading == name]
-    assert len(text.partition("**What to do:** ")[2]) > 3
+def test_every_alert_has_one_section_that_says_what_to_do() -> None:
+    for name in ALERTS:
+        remedies = [text.partition("**What to do:** ")[2] for heading, text in ALERT_SECTIONS if heading == name]
+        assert [len(remedy) > 3 for remedy in remedies] == [True], name
 
 
-@pytest.mark.parametrize("name", CODES)
-def test_every_failure_has_a_row_with_a_remedy(name: str) -> None:
-    found = rows(name)
-    assert found, f"{name} is not explained"
-    for row in found:
-        assert len(row[-1]) > 3 or name in ("KEY_NOT_FOUND", "ERROR"), f"{name}: nothing to do?"
+def test_every_failure_has_a_row_with_a_remedy() -> None:
+    for name in CODES:
+        found = rows(name)
+        assert found, f"{name} is not explained"
+        for row in found:
+            assert len(row[-1]) > 3 or name in ("KEY_NOT_FOUND", "ERROR"), f"{name}: nothing to do?"
 
 
 def test_a_code_has_one_row_but_for_those_of_a_start_that_has_several_causes() -> None:
@@ -60,11 +59,11 @@ def test_no_row_describes_a_nonexistent_failure() -> None:
     assert named | {name for name, _ in ALERT_SECTIONS} <= known
 
 
-@pytest.mark.parametrize("status", STATUSES)
-def test_a_status_that_has_another_name_in_python_says_so(status: Status) -> None:
-    ((_, _, _, meaning, _),) = rows(status.name)
-    name = error_for(status).code
-    assert (f"Python: `{name}`" in meaning) == (name != status.name) or status == Status.NOT_LEADER
+def test_a_status_that_has_another_name_in_python_says_so() -> None:
+    for status in STATUSES:
+        ((_, _, _, meaning, _),) = rows(status.name)
+        name = error_for(status).code
+        assert (f"Python: `{name}`" in meaning) == (name != status.name) or status == Status.NOT_LEADER, status
 
 
 def test_exit_statuses() -> None:

@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
@@ -100,35 +98,35 @@ def test_every_package_has_a_layer() -> None:
     assert {layer_of(path) for path in PYTHON_FILES} <= MAY_IMPORT.keys()
 
 
-@pytest.mark.parametrize("path", PYTHON_FILES, ids=short)
-def test_nothing_imports_upwards(path: Path) -> None:
-    own = layer_of(path)
-    for line, module in imported(path):
-        parts = module.split(".")
-        if parts[0] == "fastkv":
-            target = parts[1] if len(parts) > 1 else "__init__"
-            allowed = target == own or target in MAY_IMPORT[own] or (own, module) in PORTS
-            assert allowed, f"{short(path)}:{line} imports {module}"
+def test_nothing_imports_upwards() -> None:
+    for path in PYTHON_FILES:
+        own = layer_of(path)
+        for line, module in imported(path):
+            parts = module.split(".")
+            if parts[0] == "fastkv":
+                target = parts[1] if len(parts) > 1 else "__init__"
+                allowed = target == own or target in MAY_IMPORT[own] or (own, module) in PORTS
+                assert allowed, f"{short(path)}:{line} imports {module}"
 
 
-@pytest.mark.parametrize("path", sorted((PACKAGE / "raft").rglob("*.py")), ids=short)
-def test_the_raft_core_does_no_io(path: Path) -> None:
-    for line, module in imported(path):
-        inside = module == "fastkv.raft" or module.startswith("fastkv.raft.")
-        assert inside or module in RAFT_MAY_IMPORT, f"{short(path)}:{line} imports {module}"
-    drawn = set(re.findall(r"\brandom\.(\w+)", path.read_text()))
-    assert drawn <= {"Random"}, "randomness is injected, never taken from the module's own generator"
+def test_the_raft_core_does_no_io() -> None:
+    for path in sorted((PACKAGE / "raft").rglob("*.py")):
+        for line, module in imported(path):
+            inside = module == "fastkv.raft" or module.startswith("fastkv.raft.")
+            assert inside or module in RAFT_MAY_IMPORT, f"{short(path)}:{line} imports {module}"
+        drawn = set(re.findall(r"\brandom\.(\w+)", path.read_text()))
+        assert drawn <= {"Random"}, f"{short(path)} must use the injected generator"
 
 
 SYNCHRONOUS = sorted(path for package in ("raft", "kv", "node") for path in (PACKAGE / package).rglob("*.py"))
 
 
-@pytest.mark.parametrize("path", SYNCHRONOUS, ids=short)
-def test_decision_logic_never_blocks(path: Path) -> None:
+def test_decision_logic_never_blocks() -> None:
     """Every message is handled one at a time: nothing can come between a check and the change that relies on it."""
-    waits = (ast.AsyncFunctionDef, ast.AsyncFor, ast.AsyncWith, ast.Await)
-    found = [node.lineno for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, waits)]
-    assert not found
+    for path in SYNCHRONOUS:
+        waits = (ast.AsyncFunctionDef, ast.AsyncFor, ast.AsyncWith, ast.Await)
+        found = [node.lineno for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, waits)]
+        assert not found, short(path)
 
 
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
@@ -153,10 +151,10 @@ def inside_a_node(source: str) -> Iterator[tuple[int, str]]:
 ABOVE_A_NODE = sorted(path for package in ("server", "service", "api") for path in (PACKAGE / package).rglob("*.py"))
 
 
-@pytest.mark.parametrize("path", ABOVE_A_NODE, ids=short)
-def test_a_node_is_observed_only_through_its_status(path: Path) -> None:
+def test_a_node_is_observed_only_through_its_status() -> None:
     """`Node.status` has all of it, so that the inside of a node can change without what shows it."""
-    assert not list(inside_a_node(path.read_text()))
+    for path in ABOVE_A_NODE:
+        assert not list(inside_a_node(path.read_text())), short(path)
 
 
 TYPED_APIS = sorted(path for path in (PACKAGE / "api").rglob("*.py") if "binary" not in path.relative_to(PACKAGE).parts)
@@ -179,10 +177,10 @@ def f(self, node, config):
     assert sorted(found) == ["node._gossip", "node.log", "self._node.raft", "self.node.machine"]
 
 
-@pytest.mark.parametrize("path", CYTHON_FILES, ids=short)
-def test_the_compiled_core_imports_only_the_rdb_decoder(path: Path) -> None:
-    modules = re.findall(r"^\s*(?:from|c?import)\s+(fastkv[\w.]*)", path.read_text(), re.MULTILINE)
-    assert all(module.startswith(("fastkv._core", "fastkv.rdb")) for module in modules), modules
+def test_the_compiled_core_imports_only_the_rdb_decoder() -> None:
+    for path in CYTHON_FILES:
+        modules = re.findall(r"^\s*(?:from|c?import)\s+(fastkv[\w.]*)", path.read_text(), re.MULTILINE)
+        assert all(module.startswith(("fastkv._core", "fastkv.rdb")) for module in modules), (short(path), modules)
 
 
 CORE_LAYERS = {"": 0, "log": 1, "state": 2, "frontend": 3, "redis": 4, "grpc": 4, "client": 4, "loadgen": 4}
@@ -193,12 +191,12 @@ def core_layer(parts) -> str:
     return parts[0] if (PACKAGE / "_core" / parts[0]).is_dir() else ""
 
 
-@pytest.mark.parametrize("path", [*CYTHON_FILES, *sorted((PACKAGE / "_core").rglob("*.py"))], ids=short)
-def test_nothing_in_the_compiled_core_imports_upwards(path: Path) -> None:
-    own = core_layer(path.relative_to(PACKAGE / "_core").parts)
-    for module in re.findall(r"^\s*(?:from|c?import)\s+fastkv\._core\.([\w.]+)", path.read_text(), re.MULTILINE):
-        layer = core_layer(module.split("."))
-        assert layer == own or CORE_LAYERS[layer] < CORE_LAYERS[own], module
+def test_nothing_in_the_compiled_core_imports_upwards() -> None:
+    for path in [*CYTHON_FILES, *sorted((PACKAGE / "_core").rglob("*.py"))]:
+        own = core_layer(path.relative_to(PACKAGE / "_core").parts)
+        for module in re.findall(r"^\s*(?:from|c?import)\s+fastkv\._core\.([\w.]+)", path.read_text(), re.MULTILINE):
+            layer = core_layer(module.split("."))
+            assert layer == own or CORE_LAYERS[layer] < CORE_LAYERS[own], f"{short(path)} imports {module}"
 
 
 def test_compiled_client_code_is_separate_from_server_code() -> None:
