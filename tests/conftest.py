@@ -18,7 +18,7 @@ from fastkv import compiled
 from fastkv.config import PostgresSettings
 from tests.storage.postgres.engines import LMDB, Engine
 from tests.storage.postgres.server import PASSWORD, Server
-from tests.tiers import TIERS, tier_of
+from tests.tiers import TIERS, has_no_short_test, tier_of
 
 # Use the same examples in every run, and no limit that depends on the machine's speed.
 settings.register_profile(
@@ -42,6 +42,10 @@ def pytest_collection():
         gc.enable()
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    return True if config.getoption("tier") == ["short"] and has_no_short_test(collection_path) else None
+
+
 @pytest.hookimpl(tryfirst=True)     # xdist reads the groups in its own hook
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     for item in items:
@@ -52,8 +56,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(900))
     if tiers := config.getoption("tier"):
-        config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
-        items[:] = [item for item in items if tier_of(item) in tiers]
+        others = {item for item in items if tier_of(item) not in tiers}
+        config.hook.pytest_deselected(items=list(others))
+        items[:] = [item for item in items if item not in others]
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

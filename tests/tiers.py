@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
 TIERS = ("short", "integration", "long")
@@ -13,10 +16,25 @@ def tier_of(item: pytest.Item) -> str:
     """Return the test's tier. A test without markers is short."""
     markers = {marker.name for marker in item.iter_markers()}
     if "long" in markers:
-        return "long"
+        return "integration" if is_sample(item) else "long"
     if "smoke" in markers:
         return "short"
     fixtures = set(getattr(item, "fixturenames", ()))
     if markers & {"e2e", "integration", "needs"} or fixtures & INTEGRATION_FIXTURES:
         return "integration"
     return "short"
+
+
+def is_sample(item: pytest.Item) -> bool:
+    """Return whether a `sample` marker selects this case: by its ID, or else as the test's first one."""
+    marker, case = item.get_closest_marker("sample"), getattr(item, "callspec", None)
+    if marker is None or case is None:
+        return marker is not None
+    return case.id in marker.args if marker.args else not any(case.indices.values())
+
+
+def has_no_short_test(path: Path) -> bool:
+    """Return whether a module's source shows that the short tier need not import it."""
+    source = path.read_text() if path.match("test_*.py") else ""
+    is_marked = re.search(r"^pytestmark = \[?\s*pytest\.mark\.(e2e|integration|long|needs)\b", source, re.MULTILINE)
+    return bool(is_marked) and "mark.smoke" not in source
