@@ -12,6 +12,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.e2e
+@pytest.mark.sample
 def test_acknowledged_writes_are_in_two_logs(tmp_path):
     baseline, data = Baseline(), Data(keys=1, value_bytes=128)
     with Servers(tmp_path) as servers:

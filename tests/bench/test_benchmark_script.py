@@ -47,6 +47,7 @@ def test_uses_the_running_cluster(running: Nodes, mode: str) -> None:
 
 
 @pytest.mark.e2e
+@pytest.mark.sample
 def test_starts_a_temporary_cluster_if_none_is_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

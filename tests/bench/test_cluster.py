@@ -70,6 +70,7 @@ def test_idle_connection_memory(tmp_path: Path) -> None:
     assert scaling.idle_connection_bytes(tmp_path, connections=200) < 1 << 20
 
 
+@pytest.mark.sample
 def test_failover_fails_no_write(tmp_path: Path) -> None:
     found = measured("failover", tmp_path, "--writers", "4")
     assert found["failed"] == 0

@@ -83,6 +83,7 @@ def scripted(monkeypatch: pytest.MonkeyPatch, output: str, log: str = "", code: 
     return commands
 
 
+@pytest.mark.sample
 def test_h2load_command_and_output(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     log = "".join(f"1700000000\t200\t{took}\n" for took in range(1000, 0, -1))
     commands = scripted(monkeypatch, H2LOAD_OUTPUT, log)

@@ -38,6 +38,7 @@ def test_every_load_runs_on_both_stores(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("h2load")
+@pytest.mark.sample
 def test_failed_calls_do_not_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rates, "field", lambda number, value: b"")       # requests without a key
     with fastkv_store(tmp_path) as store:

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.long
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.sample
 def test_all_benchmarks_pass() -> None:
     command = [sys.executable, "-m", "pytest", "bench/micro", "--benchmark-disable", "-q", "-p", "no:cacheprovider"]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=200)

@@ -31,6 +31,7 @@ def test_system_calls_are_matched_by_thread(fields):
     assert list(perf.calls(lines)) == [Call(2e6, 2e6, 7, False, "", -1), Call(1e6, 3e6, 7, True, "send", 30)]
 
 
+@pytest.mark.sample
 def test_critical_path_follows_the_follower_that_syncs_first():
     one = [
         (0, 1, LEADER, True, "receive", CLIENT), (10, 11, LEADER, True, "send", 20),

@@ -12,6 +12,7 @@ import pytest
 pytestmark = [pytest.mark.long, pytest.mark.needs("redis-server")]
 
 
+@pytest.mark.sample
 def test_every_way_imports_all_keys(tmp_path: Path) -> None:
     output = tmp_path / "result.json"
     options = ["--rounds=1", "--keys=1500", f"--data-dir={tmp_path}", f"--output={output}"]

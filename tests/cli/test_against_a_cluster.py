@@ -28,6 +28,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield running
 
 
+@pytest.mark.sample
 def test_keys_and_values(cluster: Cluster) -> None:
     everywhere = cluster.endpoints
     status, out, _ = fastkv(everywhere, "put", "walk:a", "grüße")

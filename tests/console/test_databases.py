@@ -17,6 +17,7 @@ def select(page: Page, db: int) -> None:
     page.on("#database", f"(e.value = {db}, e.dispatchEvent(new Event('change')))")
 
 
+@pytest.mark.sample
 def test_the_selected_database_is_listed_watched_and_edited(cluster: Cluster, page: Page) -> None:
     node = cluster.followers()[0]
     store(node, b"db/same", b"in zero")

@@ -62,6 +62,7 @@ def test_a_stream_shows_its_groups(cluster, page, call, tmp_path):
     page.until_text("#list", "stream · 6")
 
 
+@pytest.mark.sample
 def test_an_element_is_edited_unless_it_has_changed(cluster, page, call, tmp_path):
     def finish(button):
         page.click(f"#editor [data-role={button}]")

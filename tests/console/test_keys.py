@@ -136,6 +136,7 @@ ODD_KEYS = {
 }
 
 
+@pytest.mark.sample
 def test_whatever_a_key_is_called_it_is_shown_as_text_and_found(node: Node, page: Page) -> None:
     for number, key in enumerate(ODD_KEYS):
         store(node, key, b"value %d <b>bold</b>" % number)

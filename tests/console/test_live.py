@@ -36,6 +36,7 @@ def until_state(page: Page, shown: str, *state: str) -> None:
     )  # fmt: skip
 
 
+@pytest.mark.sample
 def test_the_list_is_live_and_shows_remaining_ttls(node: Node, page: Page) -> None:
     odd = "live/" + MARKUP.decode()
     with fastkv.connect(node.endpoint) as kv:

@@ -76,6 +76,7 @@ def one_new(ports: Ports) -> Ports:
 
 
 @pytest.mark.parametrize("moved", [all_new, two_swapped, all_in_turn, one_new])
+@pytest.mark.sample
 def test_the_log_records_the_members_addresses(tmp_path: Path, moved: Callable[[Ports], Ports]) -> None:
     with acquainted(tmp_path) as before:
         assert before.nodes["node-1"].put("k", "before")[0] == 201

@@ -60,6 +60,7 @@ def backup(old: Cluster) -> bytes:
     return done.stdout
 
 
+@pytest.mark.sample
 def test_a_backup_is_piped_into_a_restore(old: Cluster, tmp_path: Path) -> None:
     (tmp_path / "-").write_text("an older file")
     with closing(new_cluster(tmp_path / "new", 1)) as new:

@@ -115,6 +115,7 @@ def test_both_sides_report_a_node_without_tls(pair: Cluster, tmp_path: Path) -> 
     wait_for_problem(pair.nodes["node-2"], "it requires TLS")
 
 
+@pytest.mark.sample
 def test_a_running_client_follows_a_new_ca_and_certificate(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
 

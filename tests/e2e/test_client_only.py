@@ -63,6 +63,7 @@ def test_the_library_needs_only_the_standard_library(installed: ClientOnly) -> N
     assert installed.run(program=PROGRAM, without=COMMAND_PACKAGES) == (0, f"{sum(range(2000))}\n", "")
 
 
+@pytest.mark.sample
 def test_commands_for_keys(installed: ClientOnly) -> None:
     run, prefix = installed.output, f"{installed.platform}/"
     text, number = prefix + "text", prefix + "number"

@@ -27,6 +27,7 @@ def next_event(output: IO[bytes], wanted: str) -> dict[str, Any]:
 
 
 @pytest.mark.long
+@pytest.mark.sample
 def test_a_watcher_without_events_resumes_after_an_outage(tmp_path: Path) -> None:
     shutil.copy(Path(__file__).with_name("event_source.mjs"), tmp_path)
     install = ["npm", "install", "--prefix", ".", "--no-fund", "--no-audit", "--silent", "eventsource@4"]

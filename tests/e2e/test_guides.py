@@ -74,6 +74,7 @@ def shell(tmp_path):
     [("python", "python app.py", "python"), ("javascript", "node app.cjs", "node"), ("ruby", "sidekiq -r ./a.rb", "")],
 )
 @pytest.mark.parametrize("db", [0, 1])
+@pytest.mark.sample
 def test_a_job_runs_with_the_guide_s_user_and_settings(shell, tmp_path, language, command, packages, db):
     program = PROGRAMS[language].replace("SETTINGS", code("job-queues.md", language))
     script = f"{code('job-queues.md', 'bash')}cat > {command.split()[-1]} <<'END'{program}END\ntimeout 120 {command}"

@@ -74,6 +74,7 @@ def session() -> Iterator[requests.Session]:
 
 @schema.exclude(operation_id=ELSEWHERE).parametrize()
 @settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@pytest.mark.sample
 def test_a_node_does_what_the_document_says(case: Any, base_url: str, session: requests.Session, nowhere: str) -> None:
     looser = any(map(is_a_looser_address, addresses(case).values()))
     keep_here(case, nowhere)

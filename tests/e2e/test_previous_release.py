@@ -247,6 +247,7 @@ def test_snapshots_and_large_values_pass_between_the_releases(
         features.check_deletions(node, deletions)
 
 
+@pytest.mark.sample
 def test_readiness_guides_an_upgrade_from_0_4_with_lease_reads(tmp_path: Path) -> None:
     previous = checkouts.build("b2c1df73")
     with closing(Cluster(tmp_path, 3, extra="raft: {reads: lease}\n")) as cluster:
@@ -288,6 +289,7 @@ def test_release_0_4_reads_and_writes_consumers_with_an_active_time(tmp_path: Pa
         until_agreed(cluster)
 
 
+@pytest.mark.sample
 def test_a_rollback_to_0_4_keeps_what_that_release_ignores(tmp_path: Path) -> None:
     previous = checkouts.build("b2c1df73")
     unpack("redis", tmp_path / "single" / "data", "0.4.0-redis-7.4")

@@ -77,6 +77,7 @@ def process_of(held: fastkv.Item) -> int:
     return int(held.text.rpartition(":")[2])
 
 
+@pytest.mark.sample
 def test_a_lock_or_slot_never_has_two_holders(cluster: Cluster, tmp_path: Path) -> None:
     with connect(cluster) as kv, holders(cluster, tmp_path) as processes:
         key = f"fastkv/lock/{LOCK}#held/0"

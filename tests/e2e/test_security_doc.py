@@ -29,6 +29,7 @@ CONSOLE = [
 PASSWORD = "correct horse"
 
 
+@pytest.mark.sample
 def test_from_nothing_to_a_closed_cluster(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     shell = Shell(tmp_path, {"FASTKV_PASSWORD": PASSWORD})

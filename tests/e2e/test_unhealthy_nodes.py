@@ -89,6 +89,7 @@ def alter_state(node: Node) -> None:
             transaction.put(META_KEY, encode_meta(changed))
 
 
+@pytest.mark.sample
 def test_a_diverged_node_serves_nothing_and_reports_it(cluster: Cluster) -> None:
     odd = cluster.followers()[0]
     others = [node for node in cluster if node is not odd]

@@ -176,6 +176,7 @@ def has_all(node: Node, acknowledged: dict[bytes, bytes]) -> None:
 
 
 @pytest.mark.parametrize("name", [*(f"log: {name}" for name in LOG), *(f"store: {name}" for name in STORE)])
+@pytest.mark.sample
 def test_corrupt_data_is_rejected(stopped: Stopped, tmp_path: Path, name: str) -> None:
     part, _, kind = name.partition(": ")
     node, said = started(stopped, tmp_path, (LOG if part == "log" else STORE)[kind], seed=len(name))

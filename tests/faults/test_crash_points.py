@@ -27,6 +27,7 @@ def sweep_some(directory: Path, counts: dict[str, int]) -> SweepResult:
     return tally
 
 
+@pytest.mark.sample
 def test_a_single_node_keeps_acknowledged_writes_at_every_crash_point(tmp_path: Path) -> None:
     assert sweep_some(tmp_path, {"single": 6, "restart": 4}).points == 10
 

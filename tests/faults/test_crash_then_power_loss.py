@@ -83,6 +83,7 @@ def test_a_segment_whose_name_a_killed_process_had_not_synced(disk: LossyMount) 
     assert run_in_process(component_runs.last_index, path) == ([{"index": acknowledged}], 0)
 
 
+@pytest.mark.sample
 def test_a_checkpoint_that_was_killed_between_its_write_and_its_sync(disk: LossyMount) -> None:
     """The next start sees how far it goes, and would cut the log up to there."""
     believed = {}

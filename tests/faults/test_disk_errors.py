@@ -89,6 +89,7 @@ def faulty(
 
 
 @pytest.mark.parametrize(("kind", "error"), FATAL, ids=lambda value: str(value))
+@pytest.mark.sample
 def test_a_fatal_disk_error_stops_the_node_and_is_not_retried(
     tmp_path: Path, single: tuple[Node, Journal], kind: Kind, error: int
 ) -> None:

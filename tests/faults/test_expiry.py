@@ -68,6 +68,7 @@ def make_time_lag(cluster: Cluster) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.sample
 def test_stale_statuses_and_a_restart_of_all_nodes_shorten_no_ttl(tmp_path: Path) -> None:
     with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster, connect(cluster.endpoints, timeout=LIMIT_S) as kv:
         kv.put("pending", "", ttl=3600)         # so the time cannot catch up

@@ -173,6 +173,7 @@ def test_lack_of_space_for_a_snapshot_is_reported_and_recoverable(tmp_path: Path
 
 
 @pytest.mark.needs("prlimit")
+@pytest.mark.sample
 def test_a_limit_on_the_size_of_files_is_a_full_disk(tmp_path: Path) -> None:
     """Of 400 kB: the store's file may not grow beyond it. The limit is lifted while the node runs."""
     cluster = Cluster(tmp_path, 1, extra=SETTINGS)

@@ -31,6 +31,7 @@ both_kinds_of_reads = pytest.mark.parametrize("reads", ["read-index", "lease"])
 
 
 @both_kinds_of_reads
+@pytest.mark.sample
 def test_a_leader_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
     with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster:
         for number in range(4):

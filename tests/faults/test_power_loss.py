@@ -29,6 +29,7 @@ def lossy(tmp_path: Path) -> Iterator[Callable[[int], LossyCluster]]:
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.sample("3")
 def test_acknowledged_writes_survive_power_loss(lossy: Callable[[int], LossyCluster], nodes: int) -> None:
     """Rounds of one seed; `python -m tests.faults.power_loss one` (or `three`) runs more."""
     outcome = node_round(nodes, lossy(nodes), cuts=2)

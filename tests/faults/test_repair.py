@@ -132,6 +132,7 @@ def stored_disk(node: Node) -> int:
     return disk
 
 
+@pytest.mark.sample
 def test_a_corrupt_store_is_refetched_and_the_member_keeps_its_identity(cluster: Cluster) -> None:
     odd = cluster.followers()[0]
     others = [node for node in cluster if node is not odd]

@@ -55,6 +55,7 @@ def test_the_snapshot_sender_may_be_killed_at_any_step(maker: Sweep) -> None:
     ],
     ids=lambda place: f"{place.call} {place.path}",
 )
+@pytest.mark.sample
 def test_one_failed_snapshot_sync_stops_the_receiver(receiver: Sweep, place: Place) -> None:
     """A second one would succeed, and prove nothing; the next start verifies what is there."""
     outcome = receiver.run(lambda data, output: failing_at(place, errno.EIO, "1", data, output))

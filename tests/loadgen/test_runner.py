@@ -36,6 +36,7 @@ def keys_of(node: FakeNode, opcode: int) -> Counter[bytes]:
     return Counter(request.key for request in node.received(opcode))
 
 
+@pytest.mark.sample
 def test_fill_writes_every_key_once_with_a_unique_value(node: FakeNode) -> None:
     result = runner.fill(node.address, keys=500, value_bytes=64, connections=3, depth=7)
     assert (result["count"], result["ok"], result["errors"], result["lost"]) == (500, 500, {}, 0)

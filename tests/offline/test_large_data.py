@@ -93,6 +93,7 @@ def restore(new: Cluster, *arguments: str | Path, stage: str, stdin: int = subpr
     return store
 
 
+@pytest.mark.sample
 def test_restore(lost: Lost, new: Cluster) -> None:
     assert restore(new, lost / "late", stage="copying the backup")["state_hash"] == lost.state["state_hash"]
 

@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 COUNT = 4000
 
 
+@pytest.mark.sample
 def test_a_follower_reads_while_fields_keep_expiring_and_the_leader_dies(tmp_path):
     with queue_cluster(tmp_path) as cluster, raw_redis(follower := cluster.followers()[0]) as call:
         leader, lengths = cluster.leader(), [COUNT]

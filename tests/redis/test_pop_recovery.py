@@ -62,6 +62,7 @@ def test_without_the_setting_the_elements_are_lost(tmp_path: Path) -> None:
             assert client.blpop("q", 5) is None
 
 
+@pytest.mark.sample
 def test_the_elements_of_a_killed_node_return_but_not_those_that_a_node_has_delivered(tmp_path: Path) -> None:
     with started(tmp_path, recovery=True) as cluster:
         leader, (stopped, doomed) = cluster.leader(), cluster.followers()

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("bug", "says"), [("ack-before-sync", "PRE_VOTE_REPLY term 1"), ("read-at-boot", "what clients saw that cannot be")]
 )
+@pytest.mark.sample
 def test_a_failure_is_readable_and_reproducible(bug: str, says: str) -> None:
     with BUGS[bug][1]():
         failure = next(found for seed in range(1, 60) if (found := run(seed, 5, 2000)[1]) is not None)

@@ -48,6 +48,7 @@ def write_config(directory, nodes, port):
     return directory / "kubeadm.yaml"
 
 
+@pytest.mark.sample
 def test_the_preflight_checks_and_the_control_plane_phases(tmp_path):
     def phase(*arguments, **environment):
         done = run("kubeadm", "init", "phase", *arguments, "--config", config, **environment)

@@ -46,6 +46,7 @@ def test_the_printed_commands_work_until_ctrl_c(tmp_path):
             socket.create_connection((HOST, int(port))).close()
 
 
+@pytest.mark.sample
 def test_a_missing_program_is_named(tmp_path):
     environment = {**os.environ, "FASTKV_KUBERNETES_BIN": str(tmp_path)}
     result = subprocess.run(COMMAND, env=environment, capture_output=True, text=True)

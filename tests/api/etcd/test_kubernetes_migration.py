@@ -41,6 +41,7 @@ def event_lease(url):
         return event.lease, etcd.call("Lease/LeaseTimeToLive", ID=event.lease).grantedTTL
 
 
+@pytest.mark.sample
 def test_the_api_server_continues_on_fastkv_and_then_on_etcd_again(real_etcd_url, tmp_path):
     with Kubernetes(tmp_path / "kubernetes") as kubernetes:
         api = kubernetes.api

@@ -125,6 +125,7 @@ def wait_for_replication(primary, replica, number):
     eventually(lambda: replica.execute(replayed) == [(True,)], within_s=WAIT_S, what="replication")
 
 
+@pytest.mark.sample
 def test_bootstrap_switchover_and_failover(deployment):
     cluster, first, second = deployment
     second.wait_for(role="replica", replication_state="streaming")

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.long
     st.lists(st.one_of(st.integers(0, 2**64 - 1), st.integers(0, 300), st.integers(1_000, 10_000_000)), min_size=1),
     st.sampled_from([0.0, 1.0, 50.0, 90.0, 99.0, 99.9, 100.0]),
 )
+@pytest.mark.sample
 def test_percentile_is_within_one_bucket_above_the_true_value(values: list[int], percent: float) -> None:
     histogram = Histogram()
     for value in values:

@@ -19,6 +19,7 @@ def gaps_ns(rate: float, count: int, seed: int = 1) -> list[int]:
 
 
 @pytest.mark.parametrize("rate", [10.0, 12_345.0, 500_000.0])
+@pytest.mark.sample
 def test_gaps_are_exponential_with_the_requested_mean(rate: float) -> None:
     gaps = gaps_ns(rate, 50_000)
     assert fmean(gaps) == pytest.approx(1e9 / rate, rel=0.03)

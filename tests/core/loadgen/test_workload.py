@@ -26,6 +26,7 @@ def body_of(frame: bytes, opcode: int, request_id: int) -> bytes:
     return body
 
 
+@pytest.mark.sample
 def test_frames_are_valid_requests() -> None:
     workload = Workload(dict.fromkeys(KINDS, 1.0), keys=1000, key_bytes=20, value_bytes=50, consistency=1)
     seen = Counter[str]()

@@ -11,6 +11,7 @@ from tests.core.transactions import lease
 
 
 @pytest.mark.long
+@pytest.mark.sample
 def test_one_lease_too_many_is_refused() -> None:
     table, grant = Table({}.get), lease(LeaseOp.GRANT, ttl_ms=1000)
     batch = batch_of([grant] * 1000)

@@ -97,6 +97,7 @@ def test_a_pod_that_is_deleted_during_an_update_gets_the_new_template(kubernetes
     assert updated() == [True, False, True]
 
 
+@pytest.mark.sample
 def test_every_service_can_have_both_families(kubernetes):
     values = "service.ipFamilyPolicy=PreferDualStack,service.ipFamilies={IPv6},podServices.enabled=true"
     helm(kubernetes, "install", "dual", CHART, f"--set={values}")

@@ -14,6 +14,7 @@ from tests.redis.queues import packages
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
+@pytest.mark.sample
 def test_all_jobs_run_although_the_leader_is_killed() -> None:
     done = subprocess.run(
         [sys.executable, "examples/celery/run.py"], cwd=Path(__file__).parents[3],

@@ -20,6 +20,7 @@ EXPECTED = {"socket.io": SOCKETS, "socket.io-sharded": SOCKETS, "bullmq": {"work
 
 
 @pytest.mark.parametrize("library", EXPECTED)
+@pytest.mark.sample
 def test_each_node_reports_the_whole_cluster(tmp_path: Path, library: str) -> None:
     environment = {**os.environ, **provide("node")}
     with queue_cluster(tmp_path) as cluster:

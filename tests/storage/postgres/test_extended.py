@@ -98,6 +98,7 @@ def test_every_record_is_shown_rebuilt_and_restored(server: Server, tmp_path: Pa
         assert not server.ask("SELECT FROM node_1.all_kv")
 
 
+@pytest.mark.sample
 def test_keys_change_their_type_and_are_deleted_independently(server: Server) -> None:
     rng = random.Random(1)
     limit = MAX_INDEXED_KEY_BYTES

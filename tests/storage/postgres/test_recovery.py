@@ -77,6 +77,7 @@ def expiry_in(server: Server) -> list[tuple[Any, ...]]:
     return server.ask("SELECT key, ends_at FROM node_1.kv WHERE ends_at IS NOT NULL")
 
 
+@pytest.mark.sample
 def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path: Path) -> None:
     with closing(Cluster(tmp_path, 1, extra=storage(server) + with_users(tmp_path))) as old:
         (node,) = old

@@ -26,6 +26,7 @@ def deadlines(where):
         return {key: call("HPEXPIRETIME", key, "FIELDS", 9, *"abcdefgij") for key in ("h", "copied", "restored")}
 
 
+@pytest.mark.sample
 def test_following(node, call, program):
     with running_redis(program=program) as source:
         fill(source.call)
