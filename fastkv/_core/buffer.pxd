@@ -21,8 +21,7 @@ cdef class WriteBuffer:
     # until the next call that may grow the buffer.
     cdef inline uint8_t* extend(self, Py_ssize_t nbytes) except NULL:
         cdef Py_ssize_t start = self.length
-        assert nbytes >= 0
-        if start + nbytes > self.capacity or self.data == NULL:
+        if <size_t>nbytes > <size_t>(self.capacity - start) or self.data == NULL:       # also if it is negative
             self._grow(start + nbytes)
         self.length = start + nbytes
         return self.data + start

@@ -4,6 +4,7 @@ from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
+from fastkv._core.invariant cimport invariant
 
 cdef Py_ssize_t FIRST_CAPACITY = 512
 # A buffer that grew beyond this size frees its memory when cleared, so that idle connections stay small.
@@ -24,6 +25,7 @@ cdef class WriteBuffer:
     cdef int _grow(self, Py_ssize_t needed) except -1:
         cdef Py_ssize_t capacity = self.capacity if self.capacity else FIRST_CAPACITY
         cdef uint8_t* grown
+        invariant(needed >= self.length, "a buffer was extended by a negative length")
         while capacity < needed:
             capacity *= 2
         grown = <uint8_t*>realloc(self.data, capacity)

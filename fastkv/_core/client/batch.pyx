@@ -13,6 +13,7 @@ from fastkv._core.client.items cimport ItemFactory
 from fastkv._core.codes cimport CommandFlag, FRAME_HEADER_BYTES, FrameFlag, MAX_KEY_BYTES, Opcode, Status
 from fastkv._core.cursor cimport load_u32, load_u64, store_u16, store_u32, store_u64
 from fastkv._core.frontend.frames cimport Frame, FrameReader
+from fastkv._core.invariant cimport invariant
 from fastkv._core.log.command cimport command_bytes, init_command, write_command
 from fastkv._core.operations cimport Command, Operation, operation_by_opcode
 
@@ -65,7 +66,7 @@ cdef class Batch:
         """Assign consecutive request ids from `first_id`, and the database. Call once, before sending."""
         cdef uint8_t* at = <uint8_t*>PyBytes_AS_STRING(self.frames)     # safe to mutate: not shared yet
         cdef Py_ssize_t number
-        assert not self.first_id, "a batch can be sent only once"
+        invariant(not self.first_id, "a batch can be sent only once")
         self.first_id = first_id
         for number in range(len(self.results)):
             store_u16(at + 6, db)

@@ -8,7 +8,7 @@ from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport Cursor, cursor_left, read_span
+from fastkv._core.cursor cimport Cursor, cursor_left, read_span, read_u8
 from fastkv._core.grpc.call cimport Endpoint
 from fastkv._core.record cimport record_create_revision, record_lease, record_mod_revision, record_type, record_version
 
@@ -45,10 +45,8 @@ cdef inline int read_varint(Cursor* cursor, uint64_t* out) noexcept nogil:
     """Read a varint of at most 10 bytes. Return 0, or -1 if it is invalid."""
     cdef uint64_t value = 0
     cdef int shift = 0
-    cdef uint8_t byte
-    while cursor.at < cursor.end and shift < 70:
-        byte = cursor.at[0]
-        cursor.at += 1
+    cdef uint8_t byte = 0
+    while shift < 70 and read_u8(cursor, &byte) == 0:
         value |= <uint64_t>(byte & 0x7F) << shift
         if byte < 0x80:
             out[0] = value

@@ -4,6 +4,7 @@ cimport cython
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key
+from fastkv._core.invariant cimport invariant
 
 cdef enum:
     MAX_IDLE_COUNT = 4096
@@ -31,6 +32,6 @@ cdef class Arguments:
         self.count += 1
         return 0
 
-    cdef inline Key at(self, Py_ssize_t i) noexcept:
-        assert 0 <= i < self.count
+    cdef inline Key at(self, Py_ssize_t i) except *:
+        invariant(<size_t>i < <size_t>self.count, "a command has no argument at this position")
         return (<Key*>self.slices.data)[i]

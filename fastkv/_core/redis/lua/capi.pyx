@@ -2,6 +2,8 @@
 
 from posix.dlfcn cimport RTLD_NOW, dlerror, dlopen, dlsym
 
+from fastkv._core.invariant cimport invariant
+
 import importlib.util
 import os
 
@@ -35,5 +37,5 @@ cdef int load_api() except -1:
             if member[0] == NULL:
                 raise OSError(f"cannot run Lua scripts: {path} does not export {prefix}{name}; install a wheel of lupa")
             member += 1
-    assert <void*>member == <void*>(&lua + 1)
+    invariant(<void*>member == <void*>(&lua + 1), "SYMBOLS does not match the table of Lua's functions")
     return 0

@@ -24,6 +24,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.internal_key cimport db_of, is_escaped
+from fastkv._core.invariant cimport invariant
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.digest cimport OF_EXTENDED_KEY, OF_KEY, digest_bytes
 from fastkv._core.state.pages cimport HEAD_BYTES
@@ -124,7 +125,7 @@ cdef class PageWalk:
         memset(self.levels, 0, sizeof(self.levels))
 
     def __init__(self, int fd, size_t page_bytes, uint64_t pages, *, size_t window_bytes=0):
-        assert self.used == NULL
+        invariant(self.used == NULL, "a verifier was initialised twice")
         self.reader = PageReader(fd, page_bytes, window_bytes)
         self.page_bytes = page_bytes
         self.used = <uint8_t*>calloc(pages // 8 + 1, 1)

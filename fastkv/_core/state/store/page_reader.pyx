@@ -11,6 +11,8 @@ from libc.stdlib cimport free
 from libc.string cimport memcpy
 from posix.stdlib cimport posix_memalign
 
+from fastkv._core.invariant cimport invariant
+
 cdef extern from "<unistd.h>" nogil:
     ssize_t pread(int fd, void* into, size_t nbytes, long offset)
 
@@ -39,7 +41,7 @@ cdef class PageReader:
 
     cdef int open_window(self, Kind kind, size_t nbytes) except -1:
         cdef Window* window = &self.windows[<int>kind]
-        assert window.at == NULL
+        invariant(window.at == NULL, "a window was opened twice")
         if posix_memalign(<void**>&window.at, ALIGNMENT, nbytes):
             window.at = NULL
             raise MemoryError(f"out of memory allocating a window of {nbytes} bytes")
