@@ -1,10 +1,10 @@
 """Fault injection on clusters of real processes, and checks of the results. See `fastkv chaos` and docs/chaos.md.
 
-A run:
+`cluster`, `node`, `ports` and `polling` launch local nodes, also for tests and benchmarks. A run:
 
 * `run` drives it, `scenarios` defines its faults and clients, `run_record` holds its observations, and `run_checker`
   decides whether it passed.
-* `faults` are injected into a `cluster` of processes on a `network`, implemented by `proxy` or `namespaces`.
+* `faults` are injected into a `run_cluster` on a `network`, implemented by `proxy` or `namespaces`.
 * `workload` runs the clients through `client_adapters` (the client library or `http_client`), and `history` records
   their operations.
 * `watchers` watch the keys, and `watch_checker` compares their events with the history.

@@ -1,331 +1,142 @@
-"""The nodes of a run: real processes on a faulty network, configured to take snapshots frequently.
-
-Code that stops a process sets `exit_expected` first, so that crashes can be detected. The kernel kills all nodes when
-this process exits, for whatever reason.
-"""
+"""Real nodes on this machine. Chaos runs, `fastkv.testing`, the tests and the benchmarks all start theirs with this."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import ctypes
-import json
-import os
-import shutil
-import signal
 import subprocess
-import sys
-import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
-from fastkv.chaos.http_client import HttpClient, HttpClientError
-from fastkv.chaos.network import Network
+import yaml
+
+from fastkv.chaos.node import Node, Settings, merge_settings
+from fastkv.chaos.polling import PATIENCE_S, eventually
+from fastkv.chaos.ports import free_ports
 from fastkv.errors import FastKVError
-
-KIB = 1024
-PR_SET_PDEATHSIG = 1
-POLL_INTERVAL_S = 0.02
-START_TIMEOUT_S = 60.0
-STOP_TIMEOUT_S = 30.0
-NOT_INHERITED = ("KV_", "RAFT_")
-
-LOG_BYTES = 64 * KIB
-
-Result = TypeVar("Result")
-_libc = ctypes.CDLL(None)
-
-
-def settings(log_bytes: int) -> dict[str, dict[str, Any]]:
-    """Return node settings that make snapshots frequent: compact the log every second, and retain only `log_bytes`.
-
-    `log_bytes` must cover the writes made during a snapshot transfer. Otherwise a follower needs another snapshot as
-    soon as it has installed one.
-    """
-    return {
-        "raft": {
-            "election_timeout_ms": 100, "heartbeat_timeout_ms": 25, "snapshot_log_bytes": log_bytes,
-            "snapshot_chunk_bytes": 16 * KIB,
-        },
-        "storage": {
-            "segment_bytes": 1024 * KIB, "memtable_bytes": 64 * KIB, "checkpoint_age_s": 1,
-            "checkpoint_wal_bytes": 1024 * KIB,
-        },
-        "history": {"age_s": 1},        # so that old watches use the files
-        "logging": {"level": "info"},
-    }  # fmt: skip
 
 
 class ClusterError(FastKVError):
-    """A cluster operation failed. The message names the operation and the location of the logs."""
+    """A cluster did not start. The message names the location of the logs."""
 
     code = "CLUSTER_FAILED"
 
 
-async def eventually(
-    probe: Callable[[], Awaitable[Result | None]], *, timeout_s: float, what: str, logs: Path
-) -> Result:
-    """Poll `probe` until it returns a true value, and return that value. Raises ClusterError on timeout."""
-    deadline = time.monotonic() + timeout_s
-    while True:
-        result = await probe()
-        if result:
-            return result
-        if time.monotonic() > deadline:
-            raise ClusterError(f"timed out after {timeout_s:.0f} s waiting for {what}; see {logs}")
-        await asyncio.sleep(POLL_INTERVAL_S)
-
-
-class Node:
-    """The process of one node."""
-
-    def __init__(self, name: str, network: Network, directory: Path) -> None:
-        self.name = name
-        self.address = network.addresses[name]
-        self.log_path = directory / f"{name}.log"
-        self.data_path = directory / "data" / name
-        self.process: subprocess.Popen[bytes] | None = None
-        self.exit_expected = True
-        """Whether the node was stopped on purpose or has not been started."""
-        self.paused = False
-        self._network = network
-        self._config = directory / f"{name}.yaml"
-
-    @property
-    def pid(self) -> int | None:
-        """The process ID, or None if the node is not running."""
-        return self.process.pid if self.process is not None and self.process.poll() is None else None
-
-    def start(self, *, join: bool = False) -> None:
-        """Start the process. With `join`, a node with an empty data directory waits to be added to the cluster."""
-        environ = {name: value for name, value in os.environ.items() if not name.startswith(NOT_INHERITED)}
-        environ |= {"RAFT_NODE_ID": self.name, "KV_CONFIG": str(self._config)}
-        if join:
-            environ["KV_JOIN"] = "true"
-        command = self._network.command(self.name, (sys.executable, "-m", "fastkv", "serve"))
-        with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ,
-                start_new_session=True,     # Ctrl-C must reach only the run, which stops its nodes
-                preexec_fn=_die_with_parent,
-            )  # fmt: skip
-        self.exit_expected = self.paused = False
-
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal. Does nothing if the process has exited."""
-        if self.process is not None:
-            self.process.send_signal(number)
-            self.paused = number == signal.SIGSTOP or (self.paused and number != signal.SIGCONT)
-
-    async def kill(self) -> None:
-        """Send SIGKILL and wait for the process to exit."""
-        self.exit_expected = True
-        self.signal(signal.SIGKILL)
-        await self.wait()
-
-    async def stop(self) -> int:
-        """Stop the node gracefully and return its exit status. Raises ClusterError on timeout."""
-        self.exit_expected = True
-        self.signal(signal.SIGCONT)
-        self.signal(signal.SIGTERM)
-        return await self.wait()
-
-    async def wait(self) -> int:
-        """Wait for the process to exit and return its status. Raises ClusterError on timeout."""
-        process = self.process
-        assert process is not None
-
-        async def status() -> tuple[int] | None:
-            return None if process.poll() is None else (process.returncode,)
-
-        what = f"{self.name} to exit"
-        return (await eventually(status, timeout_s=STOP_TIMEOUT_S, what=what, logs=self.log_path))[0]
-
-    def wipe(self) -> None:
-        """Delete the data directory. The node must not be running."""
-        assert self.pid is None
-        shutil.rmtree(self.data_path, ignore_errors=True)
-
-    async def request(
-        self, path: str, *, method: str = "GET", document: Mapping[str, Any] | None = None, timeout_s: float = 2.0
-    ) -> tuple[int, dict[str, Any]]:
-        """Send an HTTP request and return the status and JSON body, or (0, {}) if there is no valid response.
-
-        Each call opens its own connection, because calls may be concurrent.
-        """
-        body = b"" if document is None else json.dumps(document).encode()
-        client = HttpClient(self.address.http)
+@contextmanager
+def watchdog(script: str, *arguments: str) -> Iterator[int]:
+    """Run a shell script if this process dies inside the block. Yield the ID of the shell's own process group."""
+    command = ["/bin/sh", "-c", f"trap '' HUP; read -r _; {script}", "watchdog", *arguments]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, process_group=0) as shell:
         try:
-            response = await client.request(method, path, body, timeout_s=timeout_s)
-            return response.status, response.json()
-        except (HttpClientError, ValueError):
-            return 0, {}
+            yield shell.pid
         finally:
-            client.close()
+            shell.kill()
 
 
 class Cluster:
-    """The nodes of a run, with operations to start, stop, add and remove them."""
+    """`node-1` to `node-N`, with their configuration file, logs and data in `directory`.
 
-    def __init__(
-        self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES, etcd: bool = False,
-        pop_recovery: bool = False,
-    ) -> None:  # fmt: skip
-        self._pop_recovery = pop_recovery
+    As a context manager, it kills the nodes on exit, even if this process is killed, and shields them from Ctrl-C.
+    """
+
+    node_class = Node
+
+    def __init__(self, directory: Path, nodes: int, *, settings: Settings, etcd: bool = False) -> None:
         self.directory = directory
-        self.network = network
+        self.config = directory / "cluster.yaml"
         self.serves_etcd = etcd
-        self._settings = settings(log_bytes)
-        self.nodes = {name: Node(name, network, directory) for name in network.addresses}
-        self.unexpected_exits: list[str] = []
-        """A message for each node that crashed or did not stop cleanly."""
+        self.process_group: int | None = None
+        self.cleanup = ExitStack()      # closed on exit, after the nodes have ended
+        defaults = {"bootstrap_id": "node-1", "data_dir": str(directory / "data")}
+        self.settings = merge_settings({"cluster": defaults}, settings)
+        self.nodes = {name: self._make_node(name) for name in (f"node-{n + 1}" for n in range(nodes))}
+        self.settings["cluster"]["nodes"] = {node.node_id: addresses_of(node) for node in self}
+        self.config.write_text(yaml.safe_dump(self.settings, sort_keys=False))
 
-    @property
-    def names(self) -> list[str]:
-        """The names of all nodes."""
-        return list(self.nodes)
+    def _make_node(self, name: str) -> Node:
+        raft_port, http_port = free_ports(2)
+        node = self.node_class(name, self.config, http_port, raft_port, self.directory)
+        node.etcd_port = free_ports(1)[0] if self.serves_etcd else 0
+        node.data_path, node.process_group = Path(self.settings["cluster"]["data_dir"], name), self.process_group
+        return node
+
+    def __enter__(self) -> Self:
+        self.process_group = self.cleanup.enter_context(watchdog("kill -KILL 0"))
+        for node in self:
+            node.process_group = self.process_group
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        with self.cleanup:
+            self.close()
+
+    def __iter__(self) -> Iterator[Node]:
+        return iter(self.nodes.values())
 
     @property
     def endpoints(self) -> str:
         """The binary protocol addresses of all nodes, comma-separated."""
-        return ",".join(address.raft for address in self.network.addresses.values())
+        return ",".join(node.endpoint for node in self)
 
-    def _write_config(self, name: str) -> None:
-        addresses = self.network.addresses
-        etcd = {"etcd_port": addresses[name].etcd_port} if self.serves_etcd else {}
-        document = {
-            "cluster": {
-                "name": "chaos", "bootstrap_id": self.names[0], "data_dir": str(self.directory / "data"),
-                "nodes": {each: {"raft": address.raft, "http": address.http} for each, address in addresses.items()},
-            },
-            "server": {"raft_port": addresses[name].raft_port, "redis_pop_recovery": self._pop_recovery, **etcd},
-            "security": {"insecure": not addresses[name].host.startswith("127.")},
-            **self._settings,
-        }  # fmt: skip
-        (self.directory / f"{name}.yaml").write_text(json.dumps(document))      # JSON is valid YAML
+    def start(self, *, within_s: float = PATIENCE_S, **options: Any) -> Node:
+        """Start all nodes with the options of `Node.start`, and return the result of `wait_until_ready`."""
+        first, *others = self
+        is_new = not first.data_path.exists()
+        first.start(**options)
+        if is_new and others:
+            # The bootstrap node campaigns only once, as soon as it has dialled a peer. If that peer has not dialled it
+            # yet, the vote is lost and the cluster waits for an election timeout. So let it listen first.
+            eventually(lambda: first.listens() or not first.running, within_s=within_s, what="node-1 to listen")
+        for node in others:
+            node.start(**options)
+        return self.wait_until_ready(within_s)
 
-    async def start(self) -> None:
-        """Start all nodes and wait until they agree on a leader. Raises ClusterError on timeout."""
-        for name, node in self.nodes.items():
-            self._write_config(name)
-            node.start()
-        await self.wait_for_leader(timeout_s=START_TIMEOUT_S)
+    def close(self) -> None:
+        """Kill all nodes. They can be started again."""
+        with ExitStack() as kills:
+            for node in self:
+                kills.callback(node.kill)
 
-    async def close(self) -> None:
-        """Stop every node, and kill those that do not stop gracefully."""
-        for node in self.nodes.values():
-            node.exit_expected = True
-            if node.pid is not None:
-                node.signal(signal.SIGCONT)
-                node.signal(signal.SIGTERM)
-        for node in self.nodes.values():
-            with contextlib.suppress(ClusterError):
-                if node.process is not None:
-                    await node.wait()
-            if node.pid is not None:
-                await node.kill()
+    def wait_until_ready(self, within_s: float = PATIENCE_S) -> Node:
+        """Wait until the running nodes serve all features or report a problem, and return their leader.
 
-    def kill_all(self) -> None:
-        """Kill all nodes immediately, to clean up after an aborted run."""
-        for node in self.nodes.values():
-            node.exit_expected = True
-            if node.process is not None:
-                node.process.kill()
-                node.process.wait()
-
-    def check_exits(self) -> None:
-        """Record the nodes that have exited unexpectedly."""
-        for node in self.nodes.values():
-            if not node.exit_expected and node.process is not None and node.process.poll() is not None:
-                node.exit_expected = True
-                self.unexpected_exits.append(
-                    f"{node.name} exited unexpectedly with status {node.process.returncode}; see {node.log_path}"
-                )
-
-    # -- leadership ----------------------------------------------------------------------------------------------------
-
-    async def statuses(
-        self, names: Sequence[str] | None = None, *, timeout_s: float = 1.0
-    ) -> dict[str, dict[str, Any]]:
-        """Return `GET /cluster/status` of each node that responds."""
-        nodes = [self.nodes[name] for name in (names or self.names)]
-        responses = await asyncio.gather(*(node.request("/cluster/status", timeout_s=timeout_s) for node in nodes))
-        return {node.name: body for node, (status, body) in zip(nodes, responses, strict=True) if status == 200}
-
-    async def leader(self, *, timeout_s: float = 1.0) -> tuple[str, int]:
-        """Return the name and term of the node that claims leadership in the highest term, or ("", 0) if none does."""
-        claims = [(0, "")]
-        for name, reported in (await self.statuses(timeout_s=timeout_s)).items():
-            if reported["is_leader"] and name in reported["nodes"]:     # a just-removed node may still lead
-                claims.append((reported["nodes"][name]["term"], name))
-        term, name = max(claims)
-        return name, term
-
-    async def wait_for_leader(self, *, timeout_s: float = START_TIMEOUT_S) -> str:
-        """Wait until all nodes that should be running agree on a leader, and return it.
-
-        Raises ClusterError on timeout.
+        Raises ClusterError as soon as too few nodes are left for a majority, and WaitTimeoutError.
         """
 
-        async def agreed() -> str | None:
-            self.check_exits()
-            wanted = [node.name for node in self.nodes.values() if not node.exit_expected]
-            reported = await self.statuses(wanted)
-            leaders = {next((n for n, s in each["nodes"].items() if s["is_leader"]), "") for each in reported.values()}
-            leader = leaders.pop() if len(leaders) == 1 and len(reported) == len(wanted) else ""
-            return leader if leader in wanted and reported[leader]["is_leader"] else None
+        def ready() -> Node | None:
+            statuses = {node: node.status() for node in self if node.running}
+            if len(statuses) <= len(self.nodes) // 2:
+                exited = ", ".join(node.node_id for node in self if node not in statuses)
+                raise ClusterError(f"{exited} exited during startup; see the logs in {self.directory}")
+            leader = agreed_leader(statuses)
+            return leader if leader and all(_is_ready(node, statuses) for node in statuses) else None
 
-        return await eventually(agreed, timeout_s=timeout_s, what="an agreed leader", logs=self.directory)
+        return eventually(ready, within_s=within_s, what=f"the nodes to start; see {self.directory}", every_s=0.02)
 
-    # -- membership ----------------------------------------------------------------------------------------------------
-
-    async def voters(self) -> set[str]:
-        """Return the voters according to the first node that responds, or an empty set if none does."""
-        for node in self.nodes.values():
-            if node.pid is not None and not node.paused:
-                status, body = await node.request("/cluster/members")
-                if status == 200:
-                    return {one["id"] for one in body["members"] if one["role"] == "voter"}
-        return set()
-
-    async def remove(self, name: str) -> None:
-        """Remove a member, whose process is then expected to exit. Raises ClusterError on timeout."""
-        self.nodes[name].exit_expected = True
-
-        async def removed() -> bool:
-            for other in self.names:
-                if other != name:
-                    await self.nodes[other].request(f"/cluster/members/{name}", method="DELETE", timeout_s=6.0)
-                    voters = await self.voters()
-                    return bool(voters) and name not in voters
-            return False
-
-        await eventually(removed, timeout_s=START_TIMEOUT_S, what=f"{name} to be removed", logs=self.directory)
-        if self.nodes[name].pid is not None:
-            await self.nodes[name].stop()
-
-    async def add(self, name: str) -> None:
-        """Add a node that was started with `join`, and wait until it is a voter. Raises ClusterError on timeout."""
-        address = self.nodes[name].address
-        member = {"id": name, "raft": address.raft, "http": address.http}
-
-        async def added() -> bool:
-            if name in await self.voters():
-                return True
-            for other in self.names:
-                if other != name:
-                    await self.nodes[other].request("/cluster/members", method="POST", document=member, timeout_s=6.0)
-                    break
-            return False
-
-        async def is_live() -> bool:
-            return (await self.nodes[name].request("/livez"))[0] == 200
-
-        await eventually(is_live, timeout_s=START_TIMEOUT_S, what=f"{name} to respond", logs=self.directory)
-        await eventually(added, timeout_s=START_TIMEOUT_S, what=f"{name} to become a voter", logs=self.directory)
+    def leader(self, *, among: Sequence[Node] | None = None, within_s: float = PATIENCE_S) -> Node:
+        """Wait until the running nodes, or those in `among`, agree on a leader, and return it."""
+        asked = among if among is not None else [node for node in self if node.running]
+        what = f"one leader; see {self.directory}"
+        return eventually(lambda: agreed_leader({node: node.status() for node in asked}), within_s=within_s, what=what)
 
 
-def _die_with_parent() -> None:
-    """Ask the kernel to kill this process when its parent exits. Runs in the child, before exec."""
-    _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+def addresses_of(node: Node) -> dict[str, str]:
+    """Return a node's entry in `cluster.nodes`."""
+    return {"raft": node.endpoint, "http": f"{node.host}:{node.http_port}"}
+
+
+def agreed_leader(statuses: dict[Node, dict[str, Any]]) -> Node | None:
+    """Return the one of these nodes that all their statuses name as the leader, if any."""
+    for node in statuses:
+        if all(status.get("nodes", {}).get(node.node_id, {}).get("is_leader") for status in statuses.values()):
+            return node
+    return None
+
+
+def _is_ready(node: Node, statuses: dict[Node, dict[str, Any]]) -> bool:
+    health, status = node.health(), statuses[node]
+    if not health or (node.etcd_port and not node.listens(node.etcd_port)):
+        return False
+    newest = min(own["nodes"].get(each.node_id, {}).get("protocol_version", 1) for each, own in statuses.items())
+    is_upgrading = len(statuses) == len(status["nodes"]) and status.get("protocol_version", 1) < newest
+    return bool(health["problems"]) or (health["checks"].get("caught_up", True) and not is_upgrading)

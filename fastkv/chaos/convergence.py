@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from fastkv.chaos.cluster import Cluster, ClusterError, eventually
 from fastkv.chaos.keys import DATABASES, name_of
+from fastkv.chaos.polling import WaitTimeoutError, until
+from fastkv.chaos.run_cluster import POLL_INTERVAL_S, RunCluster
 from fastkv.chaos.workload import token_of
 from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
-CONVERGE_TIMEOUT_S = 60.0
 SCAN_TIMEOUT_S = 30.0
 MAX_REPORTED = 5
 
@@ -38,18 +38,16 @@ class Convergence:
     """The final number of keys on each node."""
 
 
-async def check_convergence(cluster: Cluster, acknowledged: Mapping[str, str]) -> Convergence:
+async def check_convergence(cluster: RunCluster, acknowledged: Mapping[str, str]) -> Convergence:
     """Compare all nodes. `acknowledged` maps the write-once keys to their expected tokens."""
     found = Convergence(acknowledged=len(acknowledged))
     began = time.monotonic()
     try:
-        found.leader = await cluster.wait_for_leader(timeout_s=CONVERGE_TIMEOUT_S)
+        found.leader = await cluster.wait_for_leader()
         found.settled_s = time.monotonic() - began
-        what = "a scan of all nodes during which no key changes"
-        contents, found.divergence = await eventually(
-            lambda: _compare_nodes(cluster), timeout_s=CONVERGE_TIMEOUT_S, what=what, logs=cluster.directory
-        )
-    except ClusterError as error:
+        what = f"a scan of all nodes during which no key changes; see {cluster.directory}"
+        contents, found.divergence = await until(lambda: _compare_nodes(cluster), what=what)
+    except WaitTimeoutError as error:
         found.divergence.append(str(error))
         return found
     for name, content in contents.items():
@@ -58,7 +56,7 @@ async def check_convergence(cluster: Cluster, acknowledged: Mapping[str, str]) -
     return found
 
 
-async def _compare_nodes(cluster: Cluster) -> tuple[dict[str, Content], list[str]] | None:
+async def _compare_nodes(cluster: RunCluster) -> tuple[dict[str, Content], list[str]] | None:
     """Return each node's content and the differences between nodes.
 
     Returns None if a key changed during the scans, which happens because keys still expire after the workload stops.
@@ -77,17 +75,16 @@ async def _compare_nodes(cluster: Cluster) -> tuple[dict[str, Content], list[str
     return contents, differing + compare_contents(contents)
 
 
-async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:
+async def _equal_indexes(cluster: RunCluster) -> dict[str, dict[str, Any]]:
     """Wait until all nodes have the same applied index, and return `GET /health` of each."""
 
     async def equal() -> dict[str, dict[str, Any]] | None:
-        responses = await asyncio.gather(*(node.request("/health") for node in cluster.nodes.values()))
-        states = {name: body for name, (_, body) in zip(cluster.names, responses, strict=True)}
+        responses = await asyncio.gather(*(asyncio.to_thread(node.health) for node in cluster))
+        states = dict(zip(cluster.names, responses, strict=True))
         indexes = {state.get("applied_index") for state in states.values()}
         return states if len(indexes) == 1 and None not in indexes else None
 
-    what = "all nodes to reach the same applied index"
-    return await eventually(equal, timeout_s=CONVERGE_TIMEOUT_S, what=what, logs=cluster.directory)
+    return await until(equal, what=f"equal applied indexes; see {cluster.directory}", every_s=POLL_INTERVAL_S)
 
 
 async def _content(endpoint: str) -> Content:

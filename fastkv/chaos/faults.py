@@ -7,17 +7,17 @@ description of the target. Even if it is cancelled or fails, it leaves no networ
 from __future__ import annotations
 
 import asyncio
+import shutil
 import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
-from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.network import DELAY, HALF_OPEN, LOSS
-from fastkv.chaos.proxy import CLIENT, Rule
+from fastkv.chaos.proxy import BLOCKED, CLIENT, Rule
+from fastkv.chaos.run_cluster import RunCluster
 
-BLOCKED = Rule(blocked=True)
 FLAP_S = 0.25
 STATUS_S = 0.7
 """Longer than the interval at which nodes broadcast their status."""
@@ -45,7 +45,7 @@ def pick(among: Sequence[T], number: float) -> T:
 class FaultContext:
     """The cluster that faults are injected into."""
 
-    cluster: Cluster
+    cluster: RunCluster
     hold: Callable[[float], Awaitable[None]] = asyncio.sleep
     leader_kills: list[tuple[float, float]] = field(default_factory=list)
     """The kill and restart times of each killed leader, from `time.monotonic`."""
@@ -87,7 +87,7 @@ async def kill_follower(context: FaultContext, step: FaultStep) -> str:
 async def _kill(context: FaultContext, step: FaultStep, role: str) -> str:
     name = await context.pick_node(role, step.first)
     killed = time.monotonic()
-    await context.cluster.nodes[name].kill()
+    await asyncio.to_thread(context.cluster.nodes[name].kill)
     await context.hold(step.hold_s)
     context.cluster.nodes[name].start()
     if role == "leader":
@@ -97,10 +97,9 @@ async def _kill(context: FaultContext, step: FaultStep, role: str) -> str:
 
 async def kill_all(context: FaultContext, step: FaultStep) -> str:
     """Kill all nodes simultaneously, to check that acknowledged writes are durable."""
-    nodes = list(context.cluster.nodes.values())
-    await asyncio.gather(*(node.kill() for node in nodes))
+    await asyncio.gather(*(asyncio.to_thread(node.kill) for node in context.cluster))
     await context.hold(step.hold_s)
-    for node in nodes:
+    for node in context.cluster:
         node.start()
     return "all"
 
@@ -122,7 +121,7 @@ async def _pause(context: FaultContext, step: FaultStep, role: str) -> str:
         await context.hold(step.hold_s)
     finally:
         node.signal(signal.SIGCONT)
-    return node.name
+    return node.node_id
 
 
 async def pause_followers(context: FaultContext, step: FaultStep) -> str:
@@ -131,12 +130,12 @@ async def pause_followers(context: FaultContext, step: FaultStep) -> str:
     If a follower treats that status as current, cluster time lags, and the restart then expires keys early.
     """
     leader = context.cluster.nodes[await context.leader()]
-    followers = [node for node in context.cluster.nodes.values() if node is not leader]
+    followers = [node for node in context.cluster if node is not leader]
     try:
         for node in followers:
             node.signal(signal.SIGSTOP)
         await context.hold(STATUS_S)
-        await leader.kill()
+        await asyncio.to_thread(leader.kill)
         await context.hold(step.hold_s)
     finally:
         for node in followers:
@@ -149,10 +148,8 @@ async def pause_followers(context: FaultContext, step: FaultStep) -> str:
 
 async def rolling_restart(context: FaultContext, step: FaultStep) -> str:
     """Gracefully stop and restart each node in turn."""
-    for node in context.cluster.nodes.values():
-        status = await node.stop()
-        if status != 0:
-            context.cluster.unexpected_exits.append(f"{node.name} exited with status {status} after SIGTERM")
+    for node in context.cluster:
+        await context.cluster.stop(node)
         node.start()
         await context.leader()
     return "all, one by one"
@@ -162,12 +159,11 @@ async def replace_member(context: FaultContext, step: FaultStep) -> str:
     """Remove a member, delete its data, and add it again under the same name."""
     cluster = context.cluster
     node = cluster.nodes[await context.pick_node("any", step.first)]
-    await cluster.remove(node.name)
-    node.wipe()
+    await cluster.remove(node.node_id)
+    shutil.rmtree(node.data_path)
     await context.hold(step.hold_s)
-    node.start(join=True)
-    await cluster.add(node.name)
-    return node.name
+    await cluster.add(node.node_id)
+    return node.node_id
 
 
 # -- degraded links ----------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from fastkv.chaos import resources
-from fastkv.chaos.cluster import Cluster
+from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.run_record import LeaderPeriod
 
 LEADER_INTERVAL_S = 0.1
@@ -17,7 +17,7 @@ RESOURCES_INTERVAL_S = 1.0
 class ClusterMonitor:
     """Samples the cluster in background tasks. `now` returns the seconds since the start of the run."""
 
-    def __init__(self, cluster: Cluster, now: Callable[[], float]) -> None:
+    def __init__(self, cluster: RunCluster, now: Callable[[], float]) -> None:
         self._cluster = cluster
         self._now = now
         self._tasks: list[asyncio.Task[None]] = []
@@ -46,14 +46,16 @@ class ClusterMonitor:
             await asyncio.sleep(seconds)
 
     async def _poll_leader(self) -> None:
-        self._cluster.check_exits()
-        leader, term = await self._cluster.leader(timeout_s=LEADER_TIMEOUT_S)
+        claims = [(0, "")]
+        for node, status in (await self._cluster.statuses(LEADER_TIMEOUT_S)).items():
+            if status.get("is_leader") and node.node_id in status["nodes"]:     # a just-removed node may still lead
+                claims.append((status["nodes"][node.node_id]["term"], node.node_id))
+        term, leader = max(claims)
         if not self.leaders or (leader, term) != self.leaders[-1][1:]:
             self.leaders.append(LeaderPeriod(self._now(), leader, term))
 
     async def _sample_resources(self) -> None:
         for name, node in self._cluster.nodes.items():
-            pid = node.pid
-            seen = None if pid is None else resources.sample(self._now(), name, pid, node.data_path)
-            if seen is not None:
+            pid = node.process.pid if node.process and node.running else None
+            if pid and (seen := resources.sample(self._now(), name, pid, node.data_path)):
                 self.samples.append(seen)

@@ -19,8 +19,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import cast
+from weakref import WeakSet
 
 from fastkv._core.codes import Opcode
+from fastkv._core.frontend.binary_connection import is_resp
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge
 from fastkv.wire.client import PEER_ROLES, decode_hello
 
@@ -47,7 +49,7 @@ class Rule:
     """The probability of loss, from 0 to 1. Lost data, and all data after it, waits for one or more retransmissions."""
 
 
-PASS = Rule()
+PASS, BLOCKED = Rule(), Rule(blocked=True)
 
 
 class Links:
@@ -60,6 +62,7 @@ class Links:
         self._rules: dict[tuple[str, str], Rule] = {}
         self._servers: list[asyncio.Server] = []
         self.pipes: set[Pipe] = set()
+        self.connecting: WeakSet[asyncio.Task[None]] = WeakSet()
         self.withheld = 0
         """Total bytes that arrived on a blocked or half-open link. Reveals faults that affected no traffic."""
 
@@ -72,8 +75,17 @@ class Links:
     async def connect(self, node: str) -> _Socket:
         """Connect to the node's own port. Raises OSError if the node is not listening."""
         loop = asyncio.get_running_loop()
-        _, end = await loop.create_connection(_Socket, self._host, self._nodes[node][1])
+        _, end = await loop.create_connection(partial(_Socket, self), self._host, self._nodes[node][1])
         return end
+
+    def receive(self, pipe: Pipe, data: bytes) -> None:
+        """Handle data from a pipe's sender. A subclass may observe, delay or drop it."""
+        pipe.receive(data)
+
+    def disconnect(self, pipe: Pipe, error: Exception | None) -> None:
+        """Handle the end of the connection to a pipe's sender."""
+        if not pipe.half_open:
+            (pipe.end if error is None else pipe.close)()
 
     def rule(self, source: str, target: str) -> Rule:
         """Return the rule for one direction. Only rules for `CLIENT` affect client traffic."""
@@ -117,6 +129,7 @@ class Links:
         """Stop listening and close all connections."""
         for server in self._servers:
             server.close()
+        await asyncio.gather(*self.connecting)
         for pipe in list(self.pipes):
             pipe.close()
         for server in self._servers:
@@ -131,8 +144,8 @@ class Pipe:
         self.target = target
         self.half_open = False
         self._links = links
-        self._sender = sender
-        self._receiver = receiver
+        self.sender = sender
+        self.receiver = receiver
         self._held: deque[tuple[float, float, bytes]] = deque()
         self._held_bytes = 0
         self._loop = asyncio.get_running_loop()
@@ -161,13 +174,13 @@ class Pipe:
         while self._held and not rule.blocked and self._due(rule) <= now:
             data = self._held.popleft()[2]
             self._held_bytes -= len(data)
-            self._receiver.write(data)
-        self._sender.throttle(self._held_bytes > HELD_LIMIT_BYTES)
+            self.receiver.write(data)
+        self.sender.throttle(self._held_bytes > HELD_LIMIT_BYTES)
         if self._held and not rule.blocked:
             self._timer = self._loop.call_at(self._due(rule), self.deliver)
         elif self._ending and not self._held:
             self._links.pipes.discard(self)
-            self._receiver.end()
+            self.receiver.end()
 
     def _due(self, rule: Rule) -> float:
         """Return the delivery time of the oldest buffered data. Retransmission delays end when the loss is removed."""
@@ -180,18 +193,12 @@ class Pipe:
         self._links.withheld += self._held_bytes
         self._held.clear()
         self._held_bytes = 0
-        self._sender.throttle(False)
+        self.sender.throttle(False)
 
     def end(self) -> None:
         """Handle a close by the sender: close the receiver's side after delivering the buffered data."""
-        if not self.half_open:
-            self._ending = True
-            self.deliver()
-
-    def reset(self) -> None:
-        """Handle an error on the sender's side by closing both sides."""
-        if not self.half_open:
-            self.close()
+        self._ending = True
+        self.deliver()
 
     def close(self) -> None:
         """Close both sides immediately, discarding buffered data."""
@@ -199,8 +206,8 @@ class Pipe:
         self._held.clear()
         if self._timer is not None:
             self._timer.cancel()
-        self._sender.end()
-        self._receiver.end()
+        self.sender.end()
+        self.receiver.end()
 
 
 class _Socket(asyncio.Protocol):
@@ -208,7 +215,8 @@ class _Socket(asyncio.Protocol):
 
     transport: asyncio.Transport
 
-    def __init__(self) -> None:
+    def __init__(self, links: Links) -> None:
+        self._links = links
         self.outgoing: Pipe | None = None
         """The pipe for the data that this socket receives."""
         self._throttled = False
@@ -219,15 +227,11 @@ class _Socket(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         assert self.outgoing is not None
-        self.outgoing.receive(data)
+        self._links.receive(self.outgoing, data)
 
     def connection_lost(self, error: Exception | None) -> None:
-        if self.outgoing is None:
-            return
-        if error is None:
-            self.outgoing.end()
-        else:
-            self.outgoing.reset()
+        if self.outgoing is not None:
+            self._links.disconnect(self.outgoing, error)
 
     def write(self, data: bytes) -> None:
         if not self.transport.is_closing():
@@ -250,8 +254,7 @@ class _AcceptedSocket(_Socket):
     """An accepted socket, whose first frame identifies the source."""
 
     def __init__(self, links: Links, target: str) -> None:
-        super().__init__()
-        self._links = links
+        super().__init__(links)
         self._target = target
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
         self._first = b""
@@ -259,11 +262,12 @@ class _AcceptedSocket(_Socket):
 
     def data_received(self, data: bytes) -> None:
         if self.outgoing is not None:
-            self.outgoing.receive(data)
+            self._links.receive(self.outgoing, data)
             return
         self._first += data
         if self._connecting is None and (source := self._identify_source(data)) is not None:
             self._connecting = asyncio.get_running_loop().create_task(self._connect(source))
+            self._links.connecting.add(self._connecting)
 
     def _identify_source(self, data: bytes) -> str | None:
         """Return the name of the source, or None if the HELLO frame is still incomplete."""
@@ -273,7 +277,7 @@ class _AcceptedSocket(_Socket):
                 return hello.id if hello is not None and hello.role in PEER_ROLES else CLIENT
         except (FrameTooLarge, ValueError):
             return CLIENT
-        return None
+        return CLIENT if is_resp(self._first) else None     # a command can be shorter than a frame's header
 
     async def _connect(self, source: str) -> None:
         try:
@@ -287,7 +291,7 @@ class _AcceptedSocket(_Socket):
             self.outgoing.close()
             other.outgoing.close()
             return
-        self.outgoing.receive(self._first)
+        self._links.receive(self.outgoing, self._first)
         self._first = b""
 
 

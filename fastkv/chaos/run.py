@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv.chaos.chart import draw
-from fastkv.chaos.cluster import Cluster, ClusterError
+from fastkv.chaos.cluster import ClusterError
 from fastkv.chaos.compactor import Compactor
 from fastkv.chaos.convergence import check_convergence
 from fastkv.chaos.etcd_adapter import EtcdAdapter, why_unavailable
@@ -29,11 +29,13 @@ from fastkv.chaos.monitor import ClusterMonitor
 from fastkv.chaos.namespaces import NamespaceNetwork
 from fastkv.chaos.network import Network, PrerequisiteError, ProxyNetwork
 from fastkv.chaos.operations import Operation
+from fastkv.chaos.polling import WaitTimeoutError
 from fastkv.chaos.progress import Progress
 from fastkv.chaos.queue_checker import check_queues, read_queue_history
 from fastkv.chaos.queue_workload import QueueWorkload
 from fastkv.chaos.report import check_history
 from fastkv.chaos.run_checker import RunResult, check_run, missing_coverage
+from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES, schedule
 from fastkv.chaos.timeline import timeline
@@ -74,15 +76,16 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
     if (no_etcd := why_unavailable()) is not None:
         progress.log(f"running without etcd clients: {no_etcd}")
-    cluster = Cluster(
-        plan.directory, network, log_bytes=MODES[plan.mode].log_bytes, etcd=no_etcd is None,
-        pop_recovery=plan.pop_recovery,
-    )  # fmt: skip
     watch_logs = [WatchLog(name_of(db, HOT_PREFIX)) for db in HOT_DATABASES]
-    try:
+    async with AsyncExitStack() as running:
+        running.push_async_callback(network.close)
         await network.start()
+        cluster = running.enter_context(RunCluster(
+            plan.directory, network, log_bytes=MODES[plan.mode].log_bytes, etcd=no_etcd is None,
+            pop_recovery=plan.pop_recovery,
+        ))  # fmt: skip
         progress.log(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
-        await cluster.start()
+        await _start_all(cluster)
         with Recorder(plan.directory / HISTORY) as recorder, (plan.directory / QUEUE_HISTORY).open("wb") as jobs:
             async with AsyncExitStack() as stack:
                 compactor = _start_compactor(cluster, plan.seed, stack) if cluster.serves_etcd else None
@@ -96,9 +99,6 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
                     for pair in watchers:
                         await pair.catch_up()
         await _stop_all(cluster, record)
-    finally:
-        cluster.kill_all()
-        await network.close()
     progress.update("checking the history for linearizability")
     history = read_history(plan.directory / HISTORY)
     record.linearizable, record.explanation = check_linearizability(history)
@@ -111,20 +111,27 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     return result
 
 
-async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
-    """Stop every node, and record those that do not stop cleanly."""
-    for node in cluster.nodes.values():
+async def _start_all(cluster: RunCluster) -> None:
+    for node in cluster:
+        node.start()
+    try:
+        await cluster.wait_for_leader()
+    except WaitTimeoutError as error:
+        raise ClusterError(str(error)) from None
+
+
+async def _stop_all(cluster: RunCluster, record: RunRecord) -> None:
+    """Stop every node, and record those that have crashed or do not stop cleanly."""
+    cluster.check_exits()
+    for node in cluster:
         try:
-            status = await node.stop()
-        except ClusterError as error:
+            await cluster.stop(node)
+        except WaitTimeoutError as error:
             record.unexpected_exits.append(str(error))
-        else:
-            if status != 0:
-                text = f"{node.name} exited with status {status} after SIGTERM; see {node.log_path}"
-                record.unexpected_exits.append(text)
+    record.unexpected_exits += cluster.unexpected_exits
 
 
-def _start_compactor(cluster: Cluster, seed: int, stack: AsyncExitStack) -> Compactor:
+def _start_compactor(cluster: RunCluster, seed: int, stack: AsyncExitStack) -> Compactor:
     gateways = [address.etcd for address in cluster.network.addresses.values()]
     compactor = Compactor(EtcdAdapter(gateways, random.Random(f"compactor {seed}")))
     task = asyncio.create_task(compactor.run())
@@ -162,7 +169,7 @@ class _Run:
     """The active phase of a run, followed by the convergence check."""
 
     def __init__(
-        self, plan: RunPlan, record: RunRecord, cluster: Cluster, recorder: Recorder, queues: QueueWorkload,
+        self, plan: RunPlan, record: RunRecord, cluster: RunCluster, recorder: Recorder, queues: QueueWorkload,
         progress: Progress,
     ) -> None:  # fmt: skip
         self._plan = plan
@@ -205,8 +212,6 @@ class _Run:
         if not record.convergence.divergence:
             await self._workload.read_back(cluster.endpoints)
             await self._queues.read_rest()
-        cluster.check_exits()
-        record.unexpected_exits += cluster.unexpected_exits
 
     def _record_observations(self) -> None:
         """Add the observations to the record, with times relative to the start of the run."""
@@ -227,7 +232,7 @@ class _Run:
                 self._show_progress()
                 await asyncio.wait((faults,), timeout=POLL_INTERVAL_S)
             await faults
-        except ClusterError as error:
+        except WaitTimeoutError as error:
             self._record.errors.append(f"{error}, {self._last_fault}")
         finally:
             faults.cancel()

@@ -16,10 +16,10 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from fastkv.chaos.client_adapters import ClientAdapter, HttpAdapter, LibraryAdapter, Read
-from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.etcd_adapter import EtcdAdapter
 from fastkv.chaos.history import Output, Recorder
 from fastkv.chaos.keys import DATABASES, LONG, locate, name_of
+from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.scenarios import WorkloadSpec
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import FastKVError, NotDone, PreconditionFailed
@@ -72,7 +72,9 @@ class OperationSample(NamedTuple):
 class Workload:
     """All clients of a run."""
 
-    def __init__(self, cluster: Cluster, spec: WorkloadSpec, recorder: Recorder, *, seed: int, seconds: float) -> None:
+    def __init__(
+        self, cluster: RunCluster, spec: WorkloadSpec, recorder: Recorder, *, seed: int, seconds: float
+    ) -> None:
         self._spec = spec
         self._recorder = recorder
         self._seconds = seconds
@@ -254,7 +256,7 @@ class Workload:
         return client
 
 
-def _adapters(cluster: Cluster, spec: WorkloadSpec, seed: int) -> list[tuple[ClientAdapter, random.Random]]:
+def _adapters(cluster: RunCluster, spec: WorkloadSpec, seed: int) -> list[tuple[ClientAdapter, random.Random]]:
     """Return an adapter and a random number generator for each client."""
     addresses = cluster.network.addresses
     adapters: list[ClientAdapter] = []

@@ -1,28 +1,21 @@
-"""A local cluster on free ports and in a temporary directory, started like `fastkv cluster up --detach`."""
+"""A local cluster on free ports and in a temporary directory."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import shutil
-import signal
-import subprocess
-import sys
 import tempfile
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-import yaml
-
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.cluster import Cluster, ClusterError, watchdog
+from fastkv.chaos.node import Node, merge_settings
+from fastkv.chaos.polling import WaitTimeoutError
 from fastkv.cli.installation import REMEDY, missing_server_parts
-from fastkv.cli.local_cluster import detached
-from fastkv.cli.local_cluster.plan import CannotStartError, ClusterPlan, make_plan
-from fastkv.cli.local_cluster.processes import ProcessRecord
-from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, fetch_status
+from fastkv.cli.local_cluster.plan import CannotStartError, make_plan
 from fastkv.client import Client
 from fastkv.errors import FastKVError, Timeout, Unavailable
 
@@ -30,11 +23,7 @@ SETTINGS: dict[str, dict[str, Any]] = {
     "raft": {"election_timeout_ms": 500, "heartbeat_timeout_ms": 50},     # no spurious elections on a busy CI machine
     "storage": {"segment_bytes": 1 << 20, "reserve_bytes": 3 << 20},      # both are preallocated
 }
-NOT_INHERITED = ("KV_", "RAFT_")
-"""The prefixes of variables that could point a node at the user's real data, database or ports."""
 LOG_TAIL_LINES = 10
-WATCHDOG = 'read -r _; "$0" -m fastkv cluster stop --data-dir "$1"; rm -rf -- "$1"'
-"""Cleans up when its standard input closes, which happens even if the test process is killed."""
 
 
 @dataclass(frozen=True)
@@ -78,36 +67,36 @@ class TemporaryCluster:
         given = settings or {}
         if fixed := sorted({"nodes", "data_dir"} & given.get("cluster", {}).keys()):
             raise ValueError(f"cluster.{fixed[0]} cannot be set: a temporary cluster chooses its own")
-        self._settings = {name: {**SETTINGS.get(name, {}), **given.get(name, {})} for name in (*SETTINGS, *given)}
+        self._settings = merge_settings(SETTINGS, given)
         self._count = nodes
         self._serves_etcd = etcd
         self._timeout_s = timeout
-        self._plan: ClusterPlan | None = None
-        self._processes: dict[str, ProcessRecord] = {}
+        self._cluster: Cluster | None = None
         self._cleanup = contextlib.ExitStack()
         self.nodes: tuple[TemporaryNode, ...] = ()
         """All nodes, including killed ones."""
 
     def __enter__(self) -> Self:
         """Start the nodes, and wait until all of them serve requests."""
-        if self._plan is not None:
+        if self._cluster is not None:
             raise RuntimeError("the cluster is already running")
         if missing := missing_server_parts():
             raise CannotStartError(f"fastkv.testing needs the fastkv server (missing: {', '.join(missing)}). {REMEDY}")
         with contextlib.ExitStack() as cleanup:
             directory = Path(tempfile.mkdtemp(prefix="fastkv-")).absolute()
             cleanup.callback(shutil.rmtree, directory)
-            watchdog = subprocess.Popen(
-                ["/bin/sh", "-c", WATCHDOG, sys.executable, directory], env=_environment(), start_new_session=True,
-                stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-            )  # fmt: skip
-            cleanup.enter_context(watchdog)
-            cleanup.callback(watchdog.kill)
-            self._plan = self._make_plan(directory)
-            cleanup.callback(self._kill_all)
-            self.nodes = tuple(_describe(self._plan, name) for name in self._plan.nodes)
-            self._start(list(self._plan.nodes))
-            self._wait_for_protocol_version()
+            # The name is unique, so that nodes never accept those of another test that used the same ports.
+            own = {"name": f"test-{os.urandom(6).hex()}", "data_dir": str(directory)}
+            settings = merge_settings({"cluster": own}, self._settings)
+            cluster = cleanup.enter_context(Cluster(directory, self._count, settings=settings, etcd=self._serves_etcd))
+            remove = 'kill -KILL "-$1"; rm -rf -- "$2"'
+            cleanup.enter_context(watchdog(remove, str(cluster.process_group), str(directory)))
+            plan = make_plan({}, config=cluster.config)     # validates the settings
+            for node in cluster:
+                node.etcd_port = node.etcd_port or plan.nodes[node.node_id].server.etcd_port
+            self._cluster, self.nodes = cluster, tuple(map(_describe, cluster))
+            cleanup.callback(setattr, self, "_cluster", None)
+            self._start(list(cluster))
             self._cleanup = cleanup.pop_all()
         return self
 
@@ -118,8 +107,7 @@ class TemporaryCluster:
     @property
     def endpoints(self) -> str:
         """The addresses of all nodes, for `fastkv.connect`, `fastkv.AsyncClient` or `--endpoints`."""
-        self._require_plan()
-        return ",".join(node.endpoint for node in self.nodes)
+        return self._require_cluster().endpoints
 
     def connect(self, **options: Any) -> Client:
         """Return a new client of all nodes, which the caller must close. `options` are those of `fastkv.Client`."""
@@ -130,12 +118,15 @@ class TemporaryCluster:
 
         Raises Unavailable if no majority is running, and Timeout if there is no leader in time.
         """
-        plan = self._require_plan()
         if not self._has_majority():
-            raise Unavailable(f"no leader: fewer than {plan.quorum} of {self._count} nodes are running; restart one")
-        name = detached.wait_for_leader(plan, deadline_s=self._timeout_s)
-        if name is None:
-            raise Timeout(f"timed out after {self._timeout_s:g} s waiting for a leader")
+            quorum = self._count // 2 + 1
+            raise Unavailable(f"no leader: fewer than {quorum} of {self._count} nodes are running; restart one")
+        try:
+            name = self._require_cluster().wait_until_ready(self._timeout_s).node_id
+        except WaitTimeoutError:
+            raise Timeout(f"timed out after {self._timeout_s:g} s waiting for a leader") from None
+        except ClusterError as error:
+            raise CannotStartError(str(error)) from None
         return next(node for node in self.nodes if node.name == name)
 
     def kill_leader(self) -> TemporaryNode:
@@ -146,85 +137,39 @@ class TemporaryCluster:
 
     def kill(self, node: TemporaryNode) -> None:
         """Kill a node with SIGKILL and wait for it to exit. Its data is kept. Does nothing if it is not running."""
-        self._require_plan()
+        cluster = self._require_cluster()
         if node not in self.nodes:
             raise ValueError(f"{node!r} is not one of this cluster's `nodes`")
-        self._kill(node.name)
+        cluster.nodes[node.name].kill()
 
     def restart(self, node: TemporaryNode) -> None:
         """Kill a node if it is running, and start it with its data. If a majority then runs, wait for a leader."""
         self.kill(node)
-        self._start([node.name])
+        self._start([self._require_cluster().nodes[node.name]])
 
-    def _require_plan(self) -> ClusterPlan:
-        if self._plan is None:
+    def _require_cluster(self) -> Cluster:
+        if self._cluster is None:
             raise RuntimeError("the cluster is not running: use `with TemporaryCluster() as cluster:`")
-        return self._plan
+        return self._cluster
 
-    def _make_plan(self, directory: Path) -> ClusterPlan:
-        ports = iter(free_ports((3 if self._serves_etcd else 2) * self._count))
-        nodes = {
-            f"node-{number + 1}": {"raft": f"{HOST}:{next(ports)}", "http": f"{HOST}:{next(ports)}"}
-            for number in range(self._count)
-        }
-        # The name is unique, so that nodes never accept those of another test that used the same ports.
-        cluster = {"name": f"test-{os.urandom(6).hex()}", "bootstrap_id": "node-1", **self._settings.get("cluster", {})}
-        content = {**self._settings, "cluster": {**cluster, "data_dir": str(directory), "nodes": nodes}}
-        config = directory / "settings.yaml"
-        config.write_text(yaml.safe_dump(content))
-        return make_plan(_environment(), config=config, etcd_ports=ports)
+    def _has_majority(self) -> bool:
+        return sum(node.running for node in self._require_cluster()) > self._count // 2
 
-    def _start(self, names: list[str]) -> None:
-        plan = self._require_plan()
-        detached.start(plan, only=names, environ=_environment())
-        record = detached.read_record(plan.data_dir)
-        self._processes |= {name: record[name].process for name in names}
+    def _start(self, nodes: list[Node]) -> None:
+        for node in nodes:
+            node.start()
         try:
             if self._has_majority():
                 self.leader()
-            if exited := [name for name in names if not self._processes[name].running]:
+            if exited := [node.node_id for node in nodes if not node.running]:
                 raise CannotStartError(f"{', '.join(exited)} exited during startup")
         except FastKVError as error:
-            for name in names:      # the log files are about to be deleted
-                lines = detached.log_path(plan.data_dir, name).read_text(errors="replace").splitlines()
-                error.add_note("\n".join([f"The end of the log of {name}:", *lines[-LOG_TAIL_LINES:]]))
+            for node in nodes:      # the log files are about to be deleted
+                lines = node.log_text().splitlines()[-LOG_TAIL_LINES:]
+                error.add_note("\n".join([f"The end of the log of {node.node_id}:", *lines]))
             raise
 
-    def _wait_for_protocol_version(self) -> None:
-        """Wait until every node uses its newest protocol version; until then, it rejects TTLs and transactions."""
-        deadline = time.monotonic() + self._timeout_s
-        for name, config in self._require_plan().nodes.items():
-            wanted = config.cluster.protocol_version
-            while (fetch_status(config.cluster.nodes[name].http) or {}).get("protocol_version", 0) < wanted:
-                if time.monotonic() > deadline:
-                    raise Timeout(f"timed out after {self._timeout_s:g} s waiting for {name} to use protocol {wanted}")
-                time.sleep(PROBE_INTERVAL_S)
 
-    def _has_majority(self) -> bool:
-        return sum(process.running for process in self._processes.values()) >= self._require_plan().quorum
-
-    def _kill(self, name: str) -> None:
-        process = self._processes.pop(name, None)
-        if process is not None:
-            with contextlib.suppress(ProcessLookupError, ChildProcessError):    # the application reaped it
-                if process.running:
-                    os.kill(process.pid, signal.SIGKILL)
-                os.waitpid(process.pid, 0)
-
-    def _kill_all(self) -> None:
-        self._plan = None
-        for name in list(self._processes):
-            self._kill(name)
-
-
-def _environment() -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if not name.startswith(NOT_INHERITED)}
-
-
-def _describe(plan: ClusterPlan, name: str) -> TemporaryNode:
-    address = plan.nodes[name].cluster.nodes[name]
-    log_path = detached.log_path(plan.data_dir, name)
-    etcd_port = plan.nodes[name].server.etcd_port
-    etcd_url = f"http://{HOST}:{etcd_port}" if etcd_port else ""
-    raft = address.raft
-    return TemporaryNode(name, str(raft), f"http://{address.http}", f"redis://{raft}", log_path, etcd_url)
+def _describe(node: Node) -> TemporaryNode:
+    redis_url = f"redis://{node.endpoint}"
+    return TemporaryNode(node.node_id, node.endpoint, node.http_url, redis_url, node.log_path, node.etcd_url)

@@ -4,43 +4,41 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
-from unittest import mock
 
 from fastkv.chaos import namespaces
-from fastkv.chaos.cluster import Cluster, settings
 from fastkv.chaos.network import PrerequisiteError, ProxyNetwork
+from fastkv.chaos.run_cluster import RunCluster
 from tests.framework.cluster import TOLERANT_ELECTION_MS
+from tests.framework.in_process import InProcessNode
 
-NAMES = ["node-1", "node-2", "node-3"]
 LIMIT_S = 60.0
 
 
-def tolerant_settings(log_bytes: int) -> dict[str, dict[str, Any]]:
-    """Return the settings of a chaos run, with an election timeout that a busy machine cannot trip."""
-    sections = settings(log_bytes)
-    sections["raft"]["election_timeout_ms"] = TOLERANT_ELECTION_MS
-    return sections
+class _InProcessCluster(RunCluster):
+    node_class = InProcessNode
+
+    def check_exits(self) -> None:
+        for node in self:
+            node.exit_expected = not node.running
 
 
-def with_cluster(directory: Path, act: Callable[[Cluster], Awaitable[None]]) -> None:
-    """Three nodes behind proxies, and what a test does with them."""
-
-    async def run() -> None:
-        network = ProxyNetwork(NAMES)
-        with mock.patch("fastkv.chaos.cluster.settings", tolerant_settings):
-            cluster = Cluster(directory, network)
-        try:
-            await network.start()
-            await cluster.start()
-            await act(cluster)
-        finally:
-            cluster.kill_all()
-            await network.close()
-
-    asyncio.run(run())
+@asynccontextmanager
+async def run_cluster(directory: Path, nodes: int = 3, *, in_process: bool = False) -> AsyncIterator[RunCluster]:
+    """Start nodes behind proxies, with an election timeout that a busy machine cannot trip."""
+    network = ProxyNetwork([f"node-{number + 1}" for number in range(nodes)])
+    await network.start()
+    try:
+        with (_InProcessCluster if in_process else RunCluster)(directory, network) as cluster:
+            for node in cluster:
+                node.configure(raft={"election_timeout_ms": TOLERANT_ELECTION_MS})
+            await asyncio.to_thread(cluster.start)
+            yield cluster
+            await asyncio.to_thread(cluster.close)      # the proxies see every last connection
+    finally:
+        await network.close()
 
 
 def _why_not() -> str:

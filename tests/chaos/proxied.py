@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
+from fastkv.chaos.polling import until
 from fastkv.chaos.ports import free_ports
 from fastkv.chaos.proxy import Links, Pipe, Rule
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
@@ -120,10 +121,3 @@ async def echoed(streams: Streams, text: bytes) -> None:
     reader, writer = streams
     writer.write(text)
     assert await asyncio.wait_for(reader.readexactly(len(text)), LIMIT_S) == text
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Poll until the condition holds."""
-    async with asyncio.timeout(LIMIT_S):
-        while not condition():  # noqa: ASYNC110 -- the proxy has no event to wait for
-            await asyncio.sleep(0.001)

@@ -8,16 +8,17 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from fastkv.chaos.polling import eventually
 from fastkv.chaos.scenarios import MODES
 from fastkv.cli import cli
 from fastkv.cli.chaos import MODES as COMMANDS
 from fastkv.cli.chaos import _output_directory, chaos
+from fastkv.cli.local_cluster.processes import running_nodes
 
 LIMIT_S = 60.0
 
@@ -86,17 +87,6 @@ def test_without_an_output_each_run_has_a_directory_of_its_own(
     ]  # fmt: skip
 
 
-def _children(pid: int) -> list[int]:
-    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-
-
-def _is_there(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
-
-
 @pytest.mark.long
 @pytest.mark.e2e
 @pytest.mark.timeout(400)
@@ -108,16 +98,12 @@ def test_a_run_that_is_stopped_judges_nothing_and_leaves_nobody(number: signal.S
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_IGN),     # as in the background of a shell
     )  # fmt: skip
     history = tmp_path / "out" / "history.jsonl"
-    deadline = time.monotonic() + LIMIT_S
-    while not (history.exists() and history.stat().st_size):
-        assert run.poll() is None
-        assert time.monotonic() < deadline, "it never began"
-        time.sleep(0.02)
-    nodes = _children(run.pid)
+    eventually(lambda: history.stat().st_size, ignoring=FileNotFoundError, what="the first operation")
+    nodes = running_nodes(tmp_path / "out" / "data").values()
     assert len(nodes) == 3
     run.send_signal(number)
     said, _ = run.communicate(timeout=LIMIT_S)
     assert run.returncode == 1
     assert json.loads(said)["code"] == "INTERRUPTED"
     assert not (tmp_path / "out" / "verdict.json").exists()
-    assert not any(_is_there(node) for node in nodes)
+    assert not any(node.running for node in nodes)

@@ -4,21 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
 
 import pytest
 
 from fastkv.chaos.client_adapters import HttpAdapter
 from fastkv.chaos.http_client import HttpClient, HttpClientError, Response
+from fastkv.chaos.polling import until
 from fastkv.chaos.ports import free_ports
 from fastkv.errors import NotDone, OutcomeUnknown
 from tests.chaos.http_server import answer, server
-
-
-async def until(true: Callable[[], bool]) -> None:
-    """Wait for something that comes: the test's own time limit is the only one."""
-    while not true():  # noqa: ASYNC110
-        await asyncio.sleep(0.01)
 
 
 async def test_requests_share_a_connection() -> None:

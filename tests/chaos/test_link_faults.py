@@ -79,7 +79,7 @@ async def test_nobody_hears_of_the_end_of_who_is_at_a_half_open_connection() -> 
         network.links.make_half_open("target", "a")
         (pipe,) = network.pipes("a", "target")
         streams[1].close()
-        await until(pipe._sender.transport.is_closing)
+        await until(pipe.sender.transport.is_closing)
         await network.barrier()
         assert not network.node.ended.is_set()
         network.links.close_half_open()

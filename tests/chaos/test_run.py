@@ -15,13 +15,12 @@ from typing import Any
 
 import lmdb
 import pytest
-import yaml
 
 from fastkv.chaos import linearizability
-from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.convergence import check_convergence
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.linearizability import Verdict
+from fastkv.chaos.polling import until
 from fastkv.chaos.queue_checker import check_queues, read_queue_history
 from fastkv.chaos.run import HISTORY, QUEUE_HISTORY, check_linearizability
 from fastkv.chaos.run_checker import FAIL, check_run
@@ -31,7 +30,7 @@ from fastkv.chaos.workload import pad_token
 from fastkv.client import AsyncClient
 from fastkv.storage.lmdb.format import NAMED_DATABASES
 from fastkv.wire.client import Record, encode_record
-from tests.chaos.clusters import LIMIT_S, WHY_NOT, with_cluster
+from tests.chaos.clusters import LIMIT_S, WHY_NOT, run_cluster
 from tests.chaos.runs import good
 
 SECONDS = 5
@@ -202,26 +201,23 @@ def test_a_node_whose_data_was_spoiled_is_seen(
     acknowledged = {f"once/{number}": f"w:{number}:2000" for number in range(200)}
     record: RunRecord = good()
 
-    async def act(cluster: Cluster) -> None:
-        async with AsyncClient(cluster.endpoints, timeout=LIMIT_S) as kv:
+    async def scenario() -> None:
+        async with run_cluster(tmp_path) as cluster, AsyncClient(cluster.endpoints, timeout=LIMIT_S) as kv:
             for key, token in acknowledged.items():
                 await kv.put(key, pad_token(token))
-        assert (await check_convergence(cluster, acknowledged)).divergence == []
-        node = cluster.nodes["node-2"]
-        await until_stored(node.data_path / "store", b"once/1")
-        await node.stop()
-        with lmdb.open(str(node.data_path / "store"), max_dbs=NAMED_DATABASES) as environment:
-            data = environment.open_db(b"data", create=False)
-            with environment.begin(write=True) as transaction:
-                spoil(data, transaction)
-        config = tmp_path / "node-2.yaml"
-        document = yaml.safe_load(config.read_text())
-        document["storage"]["verify_bytes"] = 0
-        config.write_text(yaml.safe_dump(document))
-        node.start()
-        record.convergence = await check_convergence(cluster, acknowledged)
+            assert (await check_convergence(cluster, acknowledged)).divergence == []
+            node = cluster.nodes["node-2"]
+            await until(lambda: is_checkpointed(node.data_path / "store", b"once/1"), every_s=0.05)
+            await cluster.stop(node)
+            with lmdb.open(str(node.data_path / "store"), max_dbs=NAMED_DATABASES) as environment:
+                data = environment.open_db(b"data", create=False)
+                with environment.begin(write=True) as transaction:
+                    spoil(data, transaction)
+            node.configure(storage={"verify_bytes": 0})
+            node.start()
+            record.convergence = await check_convergence(cluster, acknowledged)
 
-    with_cluster(tmp_path, act)
+    asyncio.run(scenario())
     verdict = check_run(record)
     assert verdict.outcome == FAIL
     assert record.convergence.divergence[0].startswith(f"node-1 and node-2 differ in {differs} key")
@@ -229,13 +225,8 @@ def test_a_node_whose_data_was_spoiled_is_seen(
     assert "'once/1'" in verdict.violations[0]
 
 
-async def until_stored(store: Path, key: bytes) -> None:
-    """Wait for the checkpoint that brings the key into the store: till then it is only in the log."""
-    async with asyncio.timeout(LIMIT_S):
-        while True:
-            with lmdb.open(str(store), max_dbs=NAMED_DATABASES, readonly=True) as environment:
-                data = environment.open_db(b"data", create=False)
-                with environment.begin() as transaction:
-                    if transaction.get(key, db=data) is not None:
-                        return
-            await asyncio.sleep(0.05)
+def is_checkpointed(store: Path, key: bytes) -> bool:
+    with lmdb.open(str(store), max_dbs=NAMED_DATABASES, readonly=True) as environment:
+        data = environment.open_db(b"data", create=False)
+        with environment.begin() as transaction:
+            return transaction.get(key, db=data) is not None

@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Mapping
+from pathlib import Path
 from typing import cast
 
 import pytest
 
 from fastkv.chaos.client_adapters import Read
-from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.history import Recorder, read_history
+from fastkv.chaos.network import ProxyNetwork
+from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.scenarios import WorkloadSpec
 from fastkv.chaos.workload import MAX_OPERATIONS, Workload, pad_token, token_of
 from fastkv.errors import FastKVError, OutcomeUnknown, PreconditionFailed, ProtocolError, Timeout, Unavailable
@@ -27,17 +29,6 @@ def test_a_value_is_as_long_as_its_word_says_and_tells_when_it_was_damaged() -> 
     assert token_of(None) is None
     for damaged in (value[:-1], value + "x", value.replace("x", "y"), "", "no number in it"):
         assert str(token_of(damaged)).startswith("corrupt: ")
-
-
-class FakeCluster:
-    """No nodes: the tests bring their own adapters."""
-
-    names = ("node-1",)
-    endpoints = "127.0.0.1:1"
-    serves_etcd = False
-
-    class network:  # noqa: N801
-        addresses: dict[str, object] = {}  # noqa: RUF012
 
 
 class FakeAdapter:
@@ -72,8 +63,8 @@ class FakeAdapter:
         return None
 
 
-def load(recorder: Recorder, *, seconds: float = 10.0, spec: WorkloadSpec = NO_CLIENTS) -> Workload:
-    return Workload(cast(Cluster, FakeCluster()), spec, recorder, seed=1, seconds=seconds)
+def load(directory: Path, recorder: Recorder, *, seconds: float = 10.0, spec: WorkloadSpec = NO_CLIENTS) -> Workload:
+    return Workload(RunCluster(directory, ProxyNetwork(["node-1"])), spec, recorder, seed=1, seconds=seconds)
 
 
 @pytest.mark.parametrize(
@@ -84,11 +75,11 @@ def load(recorder: Recorder, *, seconds: float = 10.0, spec: WorkloadSpec = NO_C
     ],
 )  # fmt: skip
 async def test_a_write_fails_only_where_its_error_says_so(
-    tmp_path_factory: pytest.TempPathFactory, error: FastKVError, ev: str, outcome: str
+    tmp_path: Path, error: FastKVError, ev: str, outcome: str
 ) -> None:
-    path = tmp_path_factory.mktemp("history") / "history.jsonl"
+    path = tmp_path / "history.jsonl"
     with Recorder(path) as recorder:
-        clients = load(recorder)
+        clients = load(tmp_path, recorder)
         goes_on_as = await clients._put("c", FakeAdapter(error), "once/c/1", "c:1:20", None)
         assert goes_on_as == ("c" if ev == "fail" else "c.1")
         assert clients.once == {}
@@ -96,10 +87,10 @@ async def test_a_write_fails_only_where_its_error_says_so(
     assert [json.loads(line)["ev"] for line in path.read_text().splitlines()] == ["invoke", ev]
 
 
-async def test_answers_are_recorded_as_a_checker_reads_them(tmp_path_factory: pytest.TempPathFactory) -> None:
-    path = tmp_path_factory.mktemp("history") / "history.jsonl"
+async def test_answers_are_recorded_as_a_checker_reads_them(tmp_path: Path) -> None:
+    path = tmp_path / "history.jsonl"
     with Recorder(path) as recorder:
-        clients = load(recorder)
+        clients = load(tmp_path, recorder)
         await clients._put("c", FakeAdapter(7), "once/c/1", "c:1:20", None)
         await clients._put("c", FakeAdapter(8), "hot/0/1", "c:2:20", 7)
         await clients._put("c", FakeAdapter(PreconditionFailed(revision=9)), "hot/0/1", "c:3:20", 7)
@@ -122,15 +113,15 @@ async def test_answers_are_recorded_as_a_checker_reads_them(tmp_path_factory: py
     ]  # fmt: skip
 
 
-async def test_what_is_no_error_of_the_store_s_is_not_swallowed(tmp_path_factory: pytest.TempPathFactory) -> None:
-    path = tmp_path_factory.mktemp("history") / "history.jsonl"
+async def test_what_is_no_error_of_the_store_s_is_not_swallowed(tmp_path: Path) -> None:
+    path = tmp_path / "history.jsonl"
     with Recorder(path) as recorder, pytest.raises(ZeroDivisionError):
-        await load(recorder)._get("c", FakeAdapter(ZeroDivisionError()), "k", "lease")
+        await load(tmp_path, recorder)._get("c", FakeAdapter(ZeroDivisionError()), "k", "lease")
 
 
-async def test_who_uses_a_key_at_once_with_another_overlaps(tmp_path_factory: pytest.TempPathFactory) -> None:
-    with Recorder(tmp_path_factory.mktemp("history") / "history.jsonl") as recorder:
-        clients = load(recorder)
+async def test_who_uses_a_key_at_once_with_another_overlaps(tmp_path: Path) -> None:
+    with Recorder(tmp_path / "history.jsonl") as recorder:
+        clients = load(tmp_path, recorder)
         rng = random.Random(1)
         await clients._hot("a", FakeAdapter(1), "put", ["hot/0/1"], "a:1:20", rng)
         assert clients.overlapping == 0
@@ -139,10 +130,10 @@ async def test_who_uses_a_key_at_once_with_another_overlaps(tmp_path_factory: py
         assert clients.overlapping == 1
 
 
-async def test_a_long_run_s_clients_pause_longer(tmp_path_factory: pytest.TempPathFactory) -> None:
-    with Recorder(tmp_path_factory.mktemp("history") / "history.jsonl") as recorder:
+async def test_a_long_run_s_clients_pause_longer(tmp_path: Path) -> None:
+    with Recorder(tmp_path / "history.jsonl") as recorder:
         spec = WorkloadSpec(50, 0, 0, 0.01, (20, 40))
-        short, hour = load(recorder, spec=spec), load(recorder, seconds=36_000, spec=spec)
+        short, hour = load(tmp_path, recorder, spec=spec), load(tmp_path, recorder, seconds=36_000, spec=spec)
         assert short._pause_s == 0.01
         assert 50 * 36_000 / hour._pause_s == pytest.approx(MAX_OPERATIONS)
         await short.stop()

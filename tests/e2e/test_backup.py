@@ -175,7 +175,7 @@ def test_a_refused_command_changes_nothing(old: Cluster, backup: Path, tmp_path:
     assert not data.parent.exists() or list(data.parent.iterdir()) == []
 
     same = tmp_path / "same.yaml"
-    same.write_text(new.config.read_text().replace(f'"test-{new.directory.name}"', f'"test-{old.directory.name}"'))
+    same.write_text(new.config.read_text().replace(f"name: {new.name}", f"name: {old.name}"))
     status, said = snapshot("restore", str(backup), "--config", str(same), "--node-id", "node-1")
     assert (status, said["code"]) == (1, "RESTORE_REFUSED")
     assert "same name" in said["error"]

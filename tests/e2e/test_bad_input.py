@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import os
 import socket
 import struct
@@ -13,9 +12,10 @@ from pathlib import Path
 import pytest
 
 import fastkv
+from fastkv.chaos.node import NO_RESPONSE
 from fastkv.chaos.ports import free_ports
 from fastkv.config import Limits
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually, unconfigured_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -23,23 +23,14 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 @pytest.fixture
 def single(tmp_path: Path) -> Iterator[Node]:
     """`fastkv serve` without a configuration file: the embedded default, on free ports."""
-    raft_port, http_port = free_ports(2)
-    node = Node("node-1", None, http_port, raft_port, tmp_path)
-    node.start()
-    wait_ready(node)
-    yield node
-    if node.running:
-        node.kill()
+    with unconfigured_node(tmp_path) as node:
+        node.start()
+        wait_ready(node)
+        yield node
 
 
 def wait_ready(node: Node) -> None:
-    def ready() -> bool:
-        try:
-            return node.request("GET", "/readyz")[0] == 200
-        except (OSError, http.client.HTTPException):
-            return False
-
-    eventually(ready, within_s=60, what=f"{node.node_id} is ready:\n{node.log_text()}")
+    eventually(lambda: node.request("GET", "/readyz")[0] == 200, ignoring=NO_RESPONSE, what=f"{node.node_id} to start")
 
 
 def exit_of(node: Node) -> tuple[int, str]:
@@ -111,7 +102,7 @@ def test_a_non_loopback_address_needs_explicit_permission(tmp_path: Path) -> Non
 def test_a_port_in_use(single: Node, tmp_path: Path) -> None:
     (other_raft,) = free_ports(1)
     rival = Node("node-1", None, single.http_port, other_raft, tmp_path / "rival")
-    rival._directory.mkdir()
+    rival.log_path.parent.mkdir()
     status, log = exit_of(rival)
     assert status == 1
     assert f"127.0.0.1:{single.http_port}" in log
@@ -143,7 +134,7 @@ def test_a_directory_of_another_node_or_cluster(tmp_path: Path) -> None:
         (tmp_path / "data" / "node-1").rename(tmp_path / "data" / "node-2")
         (tmp_path / "data" / "aside").rename(tmp_path / "data" / "node-1")
         renamed = tmp_path / "renamed.yaml"
-        renamed.write_text(cluster.config.read_text().replace('name: "test', 'name: "other', 1))
+        renamed.write_text(cluster.config.read_text().replace("name: test", "name: other", 1))
         stranger = Node("node-2", renamed, second.http_port, second.raft_port, tmp_path)
         status, log = exit_of(stranger)
         assert status == 1

@@ -6,7 +6,6 @@ import json
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from urllib.request import urlopen
 
 import pytest
@@ -16,11 +15,10 @@ from click.testing import CliRunner
 import fastkv
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.cli import cli
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.secure import error_of, wait_for_port
 from tests.e2e.redis_collections import raw_redis
-from tests.framework.cluster import Cluster, eventually
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 SLOW_SCRIPT = "-- nightly report\nlocal began = os.clock() while os.clock() - began < 0.2 do end"
@@ -28,16 +26,7 @@ SLOW_SCRIPT = "-- nightly report\nlocal began = os.clock() while os.clock() - be
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with closing(Cluster(tmp_path_factory.mktemp("cluster"), 3)) as nodes:
-        for node, port in zip(nodes, free_ports(3), strict=True):
-            node.etcd_url = f"http://{HOST}:{port}"
-            node.start(environment={"KV_ETCD_PORT": str(port)})
-            wait_for_port(port)
-        nodes.leader()
-        eventually(
-            lambda: all(node.status()["protocol_version"] == PROTOCOL_VERSION for node in nodes),
-            within_s=60, what="the newest protocol version",
-        )  # fmt: skip
+    with running_cluster(tmp_path_factory.mktemp("cluster"), etcd=True) as nodes:
         yield nodes
 
 

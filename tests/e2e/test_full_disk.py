@@ -249,14 +249,10 @@ def test_a_member_with_a_larger_disk_joins_a_full_cluster(tmp_path: Path) -> Non
         stays_full(cluster, lambda: fill_queue(old))
         with client(old) as connection:
             length = connection.llen("queue")
-        raft_port, http_port = free_ports(2)
-        addresses = f'{{raft: "127.0.0.1:{raft_port}", http: "127.0.0.1:{http_port}"}}'
-        config = tmp_path / "joining.yaml"
-        config.write_text(f"{cluster.config.read_text()}    node-2: {addresses}\n")
-        new = cluster.nodes["node-2"] = Node("node-2", config, http_port, raft_port, tmp_path)
-        added = run("member", "add", "node-2", new.endpoint, f"127.0.0.1:{http_port}", "--endpoints", old.endpoint)
+        new = cluster.nodes["node-2"] = cluster.new_node("node-2")
+        added = run("member", "add", "node-2", new.endpoint, f"127.0.0.1:{new.http_port}", "--endpoints", old.endpoint)
         assert added.exit_code == 0
-        new.start(environment={"KV_JOIN": "true"})
+        new.start()
         eventually(lambda: new.listens() and metric(new, "snapshots_installed_total"), within_s=120, what="a snapshot")
         eventually(
             lambda: run("member", "remove", "node-1", "--endpoints", new.endpoint).exit_code == 0,

@@ -14,7 +14,7 @@ from fastkv.chaos.ports import free_ports
 from fastkv.version import PROTOCOL_VERSION
 from tests.cli.in_process import run
 from tests.e2e.members import until_voters
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 
@@ -44,10 +44,8 @@ def test_a_new_cluster_has_every_feature_without_its_third_member(tmp_path: Path
 def test_status_and_inspect_show_a_replacement_that_leads(cluster: Cluster, tmp_path: Path) -> None:
     leader, (survivor, dead) = cluster.leader(), cluster.followers()
     old = ("--endpoints", cluster.endpoints, "--timeout", "60")
-    config = tmp_path / "joining.yaml"
-    new = Node("node-4", config, *free_ports(2), tmp_path)
-    config.write_text(f'{cluster.config.read_text()}    node-4: "{new.endpoint}"\n')
-    new.start(environment={"KV_JOIN": "true"})
+    new = cluster.new_node("node-4")
+    new.start()
     try:
         dead.kill()
         eventually(new.status, within_s=60, what="node-4 to respond")

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 import redis
-import yaml
 
 import fastkv
 from fastkv.chaos.ports import free_ports
@@ -25,11 +24,10 @@ PORTS = ("redis_port", "sentinel_port", "redis_cluster_port", "etcd_port")
 def cluster(tmp_path):
     cluster = Cluster(tmp_path)
     try:
+        addresses = {n.node_id: {"raft": f"[::1]:{n.raft_port}", "http": f"[::1]:{n.http_port}"} for n in cluster}
         for node in cluster:
             node.server = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
-            node.config = tmp_path / f"{node.node_id}.yaml"
-            shared = cluster.config.read_text().replace("127.0.0.1", "[::1]")
-            node.config.write_text(shared + yaml.safe_dump({"server": node.server}))
+            node.configure(server=node.server, cluster={"nodes": addresses})
             node.start()
         yield cluster
     finally:

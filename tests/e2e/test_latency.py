@@ -13,12 +13,10 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import HOST, free_ports
-from fastkv.version import PROTOCOL_VERSION
+from fastkv.chaos.ports import HOST
 from tests.api.etcd.client import EtcdClient
-from tests.api.etcd.secure import wait_for_port
 from tests.e2e.scrape import Scrape
-from tests.framework.cluster import Cluster, eventually
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 IDLE_S = 0.04
@@ -27,13 +25,7 @@ REQUESTS = 5
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with closing(Cluster(tmp_path_factory.mktemp("cluster"), 1)) as nodes:
-        [node], [port] = nodes, free_ports(1)
-        node.etcd_url = f"http://{HOST}:{port}"
-        node.start(environment={"KV_ETCD_PORT": str(port)})
-        wait_for_port(port)
-        nodes.leader()
-        eventually(lambda: node.status()["protocol_version"] == PROTOCOL_VERSION, within_s=60, what="the protocol")
+    with running_cluster(tmp_path_factory.mktemp("cluster"), 1, etcd=True) as (node,):
         yield node
 
 

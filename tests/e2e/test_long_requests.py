@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from multiprocessing import get_context
 
 import pytest
@@ -13,13 +13,11 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import fastkv
-from fastkv.chaos.ports import free_ports
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.watch_stream import WatchStream
 from tests.e2e.backup_helpers import new_cluster, restore, save
 from tests.e2e.scrape import Scrape
-from tests.e2e.slow_link import slow_link
-from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, eventually, running_cluster
 from tests.storage.postgres.server import PASSWORD
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
@@ -30,17 +28,9 @@ LEASE_S = 2
 SPIN = "local n = 0 while true do n = n + 1 end"
 
 
-def start_with_etcd_ports(cluster):
-    for node, port in zip(cluster, free_ports(3), strict=True):
-        node.etcd_url = f"http://127.0.0.1:{port}"
-        node.start(environment={"KV_ETCD_PORT": str(port)})
-    cluster.leader()
-
-
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with closing(Cluster(tmp_path_factory.mktemp("cluster"), extra=FAST_ELECTIONS)) as nodes:
-        start_with_etcd_ports(nodes)
+    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=FAST_ELECTIONS, etcd=True) as nodes:
         yield nodes
 
 
@@ -180,12 +170,10 @@ def test_long_channel_names_and_many_of_them(cluster):
 @pytest.mark.parametrize("api", ["redis", "http"])
 def test_the_largest_value_crosses_slow_links_between_the_nodes(tmp_path, api):
     value = bytes(64 << 20)
-    with ExitStack() as stack, closing(Cluster(tmp_path)) as cluster:
+    with running_cluster(tmp_path, etcd=True, proxied=True) as cluster:
         # The entry commits seconds before it has reached the slower follower.
-        for node, port, mbit_per_s in zip(cluster, free_ports(3), (100, 1000, 100), strict=True):
-            stack.enter_context(slow_link({node.raft_port: port}, bytes_per_s=mbit_per_s * 1_000_000 // 8))
-            node.listen_behind_proxy(port)
-        start_with_etcd_ports(cluster)
+        for node, mbit_per_s in zip(cluster, (100, 1000, 100), strict=True):
+            cluster.network.bytes_per_s[node.raft_port] = mbit_per_s * 1_000_000 // 8
         node = cluster.followers()[0]
         with connect(node) as client, undisturbed(cluster):
             if api == "redis":
@@ -196,15 +184,13 @@ def test_the_largest_value_crosses_slow_links_between_the_nodes(tmp_path, api):
 
 
 def test_watchers_get_the_whole_revision(tmp_path):
-    (port,) = free_ports(1)
-    with closing(Cluster(tmp_path, 1)) as cluster:
+    with running_cluster(tmp_path, 1, etcd=True) as cluster:
         (node,) = cluster
-        node.start(environment={"KV_ETCD_PORT": str(port)})
         with (
             connect(cluster.leader()) as client,
             closing(client.pubsub()) as subscriber,
             fastkv.connect(node.endpoint, timeout=300) as kv,
-            EtcdClient(f"http://127.0.0.1:{port}") as etcd,
+            EtcdClient(node.etcd_url) as etcd,
             WatchStream(etcd, timeout_s=600) as stream,     # it is read after the other two
         ):
             client.mset(dict.fromkeys(KEYS, "v"))

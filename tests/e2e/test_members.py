@@ -95,11 +95,8 @@ def replace_one(tmp_path: Path, cluster: Cluster, writers: Writers) -> None:
     dead.kill()
     shutil.rmtree(dead.data_path)
     leader = cluster.leader()
-    stranger = Node("node-4", cluster.config, *free_ports(2), tmp_path)
-    config = tmp_path / "joins.yaml"
-    config.write_text(cluster.config.read_text().rstrip("\n") + f'\n    node-4: "{stranger.endpoint}"\n')
-    stranger.config = config
-    stranger.start(environment={"KV_JOIN": "true"})
+    stranger = cluster.new_node("node-4")
+    stranger.start()
     try:
         eventually(stranger.status, within_s=60, what="node-4 to answer")
         add(leader, stranger, replaces=dead.node_id)

@@ -35,11 +35,8 @@ class Operator:
 
     def joins(self, node_id: str) -> None:
         """A node that waits to be added; its file names the cluster and itself."""
-        http_port, raft_port = free_ports(2)
-        config = self.directory / f"{node_id}.yaml"
-        config.write_text(self.cluster.config.read_text() + f'    {node_id}: "127.0.0.1:{raft_port}"\n')
-        node = Node(node_id, config, http_port, raft_port, self.directory)
-        node.start(environment={"KV_JOIN": "true"})
+        node = self.cluster.new_node(node_id)
+        node.start()
         self.started.append(node)
         eventually(node.status, within_s=60, what=f"{node_id} to answer")
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from contextlib import closing
 
 import grpc
 import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.ports import HOST
 from tests.api.etcd.client import EtcdClient
 from tests.framework.cluster import Cluster, eventually
 
@@ -28,10 +27,9 @@ REFUSED_COMMANDS = [
 def node(tmp_path):
     (tmp_path / "admin").write_text(f"admin:{PASSWORD}\n")
     extra = f'auth: {{enabled: true, admin_file: "{tmp_path / "admin"}"}}\n'
-    with closing(Cluster(tmp_path, 1, extra=extra)) as nodes:
-        [node], [port] = nodes, free_ports(1)
-        node.etcd_url, node.headers = f"http://{HOST}:{port}", {"Authorization": f"Basic {BASIC}"}
-        node.start(environment={"KV_ETCD_PORT": str(port), "KV_LOG_LEVEL": "debug"})
+    with Cluster(tmp_path, 1, extra=extra, etcd=True) as (node,):
+        node.headers = {"Authorization": f"Basic {BASIC}"}
+        node.start(environment={"KV_LOG_LEVEL": "debug"})
         eventually(lambda: node.status().get("is_leader"), within_s=60, what="the first user")
         yield node
 

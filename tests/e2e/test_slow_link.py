@@ -9,8 +9,8 @@ import pytest
 
 import fastkv
 from fastkv.chaos.ports import free_ports
-from tests.e2e.slow_link import slow_link
 from tests.framework.cluster import running_cluster
+from tests.framework.network import Network
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -28,6 +28,7 @@ def test_a_lock_is_kept_during_an_upload(tmp_path: Path) -> None:
     extra = f"limits: {{value_bytes: {len(VALUE)}, client_frame_bytes: {2 * len(VALUE)}}}\n"
     with running_cluster(tmp_path, 1, extra=extra) as cluster:
         # With two endpoints, the client abandons a connection that it considers unresponsive.
-        ports = dict.fromkeys(free_ports(2), cluster.nodes["node-1"].raft_port)
-        with slow_link(ports, LINK_BYTES_PER_S):
+        ports, own = free_ports(2), cluster.leader().raft_port
+        with Network({str(port): (port, own) for port in ports}) as network:
+            network.bytes_per_s[own] = LINK_BYTES_PER_S
             asyncio.run(upload_under_a_lock([f"127.0.0.1:{port}" for port in ports]))

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from fastkv.chaos.ports import free_ports
 from tests.e2e.backup_helpers import SMALL_SEGMENTS, restore
 from tests.e2e.members import add, until_voters
 from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
@@ -62,12 +61,8 @@ def problems(node: Node) -> str:
 
 def newcomer(cluster: Cluster, node_id: str) -> Node:
     """A node that waits to be added to that cluster."""
-    http_port, raft_port = free_ports(2)
-    config = cluster.directory / f"{node_id}.yaml"
-    listing = f'  nodes:\n    {node_id}: "127.0.0.1:{raft_port}"\n'
-    config.write_text(cluster.config.read_text().replace("  nodes:\n", listing))
-    node = Node(node_id, config, http_port, raft_port, cluster.directory)
-    node.start(environment={"KV_JOIN": "true"})
+    node = cluster.new_node(node_id)
+    node.start()
     return node
 
 

@@ -20,7 +20,6 @@ from fastkv.storage.time_lag import read_lag
 from tests.e2e.background import LIMIT_S
 from tests.e2e.load import Writers
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
-from tests.faults.network import LinkedCluster
 from tests.faults.stale_reads import PendingReads, StaleReadChecker
 from tests.faults.writes import write
 from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
@@ -60,7 +59,7 @@ class Shifted:
     @contextmanager
     def started(cls, cluster: Cluster, shim: Path) -> Iterator[Shifted]:
         with ExitStack() as ending:
-            ending.callback(cluster.close)
+            ending.enter_context(cluster)
             shifted = cls(cluster)
             for node in cluster:
                 clocks = Clocks(shim, cluster.directory / f"{node.node_id}.clocks")
@@ -223,14 +222,14 @@ def test_a_client_deadline_is_unaffected_by_clock_jumps(
 
 
 def test_a_leader_that_was_suspended_serves_nothing_stale(tmp_path: Path, shim: Path) -> None:
-    with Shifted.started(LinkedCluster(tmp_path, extra=LEASES), shim) as shifted:
+    with Shifted.started(Cluster(tmp_path, proxied=True, extra=LEASES), shim) as shifted:
         for number in range(2):
             assert suspend_leader(shifted, number) <= {f"{number} after"}
 
 
 def test_a_lease_on_a_stopped_clock_serves_stale_reads(tmp_path: Path, shim: Path) -> None:
     """The control: CLOCK_BOOTTIME stands still as well, as on no machine there is. So the test above can fail."""
-    with Shifted.started(LinkedCluster(tmp_path, extra=LEASES), shim) as shifted:
+    with Shifted.started(Cluster(tmp_path, proxied=True, extra=LEASES), shim) as shifted:
         for number in range(8):
             if f"{number} before" in suspend_leader(shifted, number, also_boot_time=True):
                 return
@@ -240,7 +239,6 @@ def test_a_lease_on_a_stopped_clock_serves_stale_reads(tmp_path: Path, shim: Pat
 def suspend_leader(shifted: Shifted, number: int, *, also_boot_time: bool = False) -> set[str]:
     """What a leader answers that wakes up after another one has written, and before it hears of it."""
     cluster = shifted.cluster
-    assert isinstance(cluster, LinkedCluster)
     assert write(cluster, "k", f"{number} before")
     old = cluster.leader()
     others = [node for node in cluster if node is not old]

@@ -8,8 +8,7 @@ import pytest
 
 from fastkv.chaos.proxy import Rule
 from tests.e2e.background import LIMIT_S
-from tests.faults.network import linked_cluster
-from tests.framework.cluster import FAST_ELECTIONS, eventually
+from tests.framework.cluster import FAST_ELECTIONS, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -21,7 +20,7 @@ FAR = Rule(delay_s=0.35)
 def test_requests_complete_on_a_node_whose_latency_exceeds_the_election_timeout(
     tmp_path: Path, consistency: str
 ) -> None:
-    with linked_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:
+    with running_cluster(tmp_path, proxied=True, extra=FAST_ELECTIONS) as cluster:
         near = cluster.leader()
         far = next(node for node in cluster if node is not near)
         cluster.network.set_around(far, [node for node in cluster if node is not far], FAR)

@@ -2,38 +2,21 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
-import yaml
 
-from tests.faults.network import LinkedCluster
-from tests.framework.cluster import Node, eventually
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 
 
-def configure(node: Node, **sections: dict[str, Any]) -> None:
-    node.config.write_text(yaml.safe_dump(yaml.safe_load(node.config.read_text()) | sections))
-
-
-def make_leader(cluster: LinkedCluster, node: Node) -> None:
-    def leads() -> bool:
-        body = b'{"to": "%s"}' % node.node_id.encode()
-        node.request("POST", "/cluster/leader", body, {"Content-Type": "application/json"})
-        return cluster.leader() is node
-
-    eventually(leads, within_s=60, what=f"{node.node_id} to lead")
-
-
 def test_a_leader_with_a_longer_election_timeout_serves_no_stale_lease_read(tmp_path: Path) -> None:
-    with closing(LinkedCluster(tmp_path, extra="raft: {election_timeout_ms: 300}")) as cluster:
+    with Cluster(tmp_path, proxied=True, extra="raft: {election_timeout_ms: 300}") as cluster:
         patient, *others = cluster
-        configure(patient, raft={"election_timeout_ms": 60_000, "reads": "lease"}, limits={"request_timeout_ms": 1000})
+        patient.configure(raft={"election_timeout_ms": 60_000, "reads": "lease"}, limits={"request_timeout_ms": 1000})
         cluster.start()
-        make_leader(cluster, patient)
+        cluster.transfer_leadership(patient)
         eventually(lambda: patient.put("k", "old")[0] == patient.get("k")[0] == 200, within_s=60, what="the old value")
         with cluster.network.cut_off(patient, others):
             eventually(lambda: cluster.leader(among=others).put("k", "new")[0] == 200, within_s=60, what="a write")
@@ -44,12 +27,12 @@ def test_a_leader_with_a_longer_election_timeout_serves_no_stale_lease_read(tmp_
 @pytest.mark.long
 def test_a_follower_with_small_frames_accepts_the_batches_of_a_leader_with_large_ones(tmp_path: Path) -> None:
     extra = "raft: {max_append_bytes: 8MiB}\nlimits: {memory_bytes: 4GiB}"
-    with closing(LinkedCluster(tmp_path, extra=extra)) as nodes:
+    with Cluster(tmp_path, proxied=True, extra=extra) as nodes:
         large, _, small = nodes
         limits = {"peer_frame_bytes": "2MiB", "client_frame_bytes": "1MiB", "value_bytes": "512KiB"}
-        configure(small, raft={"election_timeout_ms": 2000, "max_append_bytes": "4KiB"}, limits=limits)
+        small.configure(raft={"election_timeout_ms": 2000, "max_append_bytes": "4KiB"}, limits=limits)
         nodes.start()
-        make_leader(nodes, large)
+        nodes.transfer_leadership(large)
         small.kill()
         for number in range(20):
             assert large.put(f"k{number}", "v" * 400_000)[0] == 201

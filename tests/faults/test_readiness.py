@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import PASS, Rule
+from fastkv.chaos.proxy import BLOCKED, PASS, Rule
 from tests.e2e.scrape import Scrape
-from tests.faults.network import BLOCKED, LinkedCluster, linked_cluster
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -23,8 +22,8 @@ SMALL_WINDOW = "raft: {max_append_bytes: 64KiB, max_inflight_bytes: 64KiB}"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LinkedCluster]:
-    with linked_cluster(tmp_path_factory.mktemp("readiness"), extra=SMALL_WINDOW) as cluster:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running_cluster(tmp_path_factory.mktemp("readiness"), proxied=True, extra=SMALL_WINDOW) as cluster:
         yield cluster
 
 
@@ -36,21 +35,21 @@ def problems(node: Node) -> str:
     return "; ".join(node.request("GET", "/health")[1]["problems"])
 
 
-def test_a_restarted_follower_is_ready_only_with_the_last_key(cluster: LinkedCluster) -> None:
+def test_a_restarted_follower_is_ready_only_with_the_last_key(cluster: Cluster) -> None:
     leader, (follower, _) = cluster.leader(), cluster.followers()
     follower.kill()
     for number in range(40):
         assert leader.put(f"k{number}", "v" * 70_000)[0] == 201
-    cluster.network.set(leader, follower, Rule(delay_s=0.03))
+    cluster.network.set_between([leader], [follower], Rule(delay_s=0.03))
     follower.start()
     wait_until_ready(follower)
     assert follower.get("k39", "?consistency=stale")[0] == 200
     assert Scrape(follower)["server_ready"] == 1
 
 
-def test_a_one_way_link_is_reported_until_it_works_again(cluster: LinkedCluster) -> None:
+def test_a_one_way_link_is_reported_until_it_works_again(cluster: Cluster) -> None:
     mute, other = cluster.followers()
-    cluster.network.set(mute, other, BLOCKED)
+    cluster.network.set_between([mute], [other], BLOCKED)
     eventually(lambda: f"cannot send to {other.node_id}" in problems(mute), within_s=WITHIN_S, what="the problem")
     assert mute.request("GET", "/health")[1]["one_way_links"] == [other.node_id]
     assert Scrape(mute).labelled("peer_link_one_way", "peer") == {other.node_id: 1, cluster.leader().node_id: 0}
@@ -59,7 +58,7 @@ def test_a_one_way_link_is_reported_until_it_works_again(cluster: LinkedCluster)
     result = subprocess.run(command, capture_output=True, text=True, timeout=WITHIN_S, check=False)
     assert result.returncode == 1
     assert f"{mute.node_id}: one-way link" in result.stdout
-    cluster.network.set(mute, other, PASS)
+    cluster.network.set_between([mute], [other], PASS)
     eventually(lambda: not problems(mute), within_s=WITHIN_S, what="the end of the problem")
 
 

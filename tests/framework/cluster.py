@@ -1,262 +1,192 @@
-"""A cluster of real node processes on free local ports, for end-to-end tests."""
+"""The cluster interface of the tests: `fastkv.chaos.cluster`, and what only tests need. See docs/testing.md."""
 
 from __future__ import annotations
 
-import http.client
-import json
 import os
+import re
 import signal
-import socket
-import ssl
-import subprocess
-import sys
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 
+import fastkv.chaos.cluster
+import fastkv.chaos.node
+from fastkv.chaos.cluster import addresses_of
+from fastkv.chaos.node import Settings, merge_settings
+from fastkv.chaos.polling import PATIENCE_S
+from fastkv.chaos.polling import eventually as eventually
 from fastkv.chaos.ports import free_ports
-from fastkv.cli.local_cluster.readiness import has_started
 from fastkv.config.settings import RaftSettings
 
-Result = TypeVar("Result")
-START_TIMEOUT_S = 60.0
+START_TIMEOUT_S = PATIENCE_S
 TOLERANT_ELECTION_MS = 2000
 """The default election timeout of test clusters: long enough that a busy machine causes no election."""
 FAST_ELECTIONS = f"raft:\n  election_timeout_ms: {RaftSettings().election_timeout_ms}\n"
 """`extra` for tests of failover: the shipped timeout. Such tests must tolerate an election at any moment."""
 
 
-def eventually(probe: Callable[[], Result | None], *, within_s: float, what: str) -> Result:
-    """Poll `probe` until it returns a true value, and return that value. No event can be awaited across processes."""
-    deadline = time.monotonic() + within_s
-    while True:
-        answer = probe()
-        if answer:
-            return answer
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {within_s} s: {what}")
-        time.sleep(0.01)
+class Node(fastkv.chaos.node.Node):
+    """A node that inherits the test's variables, and moves if the test changes its ports."""
 
-
-class Node:
-    """One node's process, its ports and its files."""
-
-    def __init__(self, node_id: str, config: Path | None, http_port: int, raft_port: int, directory: Path) -> None:
-        self.node_id = node_id
-        self.http_port = http_port
-        self.raft_port = raft_port
-        self.log_path = directory / f"{node_id}.log"
-        self.data_path = directory / "data" / node_id
-        self.config = config
-        self._directory = directory
-        self._has_proxy = False
-        self.process: subprocess.Popen[bytes] | None = None
-        self.tls: ssl.SSLContext | None = None
-        """The TLS context for HTTP requests."""
-        self.headers: dict[str, str] = {}
-        """Headers sent with every request, such as credentials."""
-
-    @property
-    def endpoint(self) -> str:
-        return f"127.0.0.1:{self.raft_port}"
-
-    def ports(self) -> dict[str, str]:
-        """Return the environment variables that set the node's ports."""
-        return {} if self._has_proxy else {"KV_HTTP_PORT": str(self.http_port), "KV_RAFT_PORT": str(self.raft_port)}
+    not_inherited = ()
+    _has_proxy = False
 
     def listen_behind_proxy(self, port: int) -> None:
-        """Listen on `port` from the next start, and keep advertising the current port to the peers."""
-        text, self.config = self.config.read_text(), self._directory / f"{self.node_id}.yaml"
-        self.config.write_text(f"{text}server: {{raft_port: {port}}}\n")
-        self._has_proxy, self.raft_port = True, port
+        super().listen_behind_proxy(port)
+        self._has_proxy = True      # the variables would also change the advertised port
 
-    def start(self, *, wrap: tuple[str, ...] = (), environment: Mapping[str, str] | None = None) -> None:
-        """Start the process; `wrap` is a command to run it under."""
-        command = [*wrap, sys.executable, "-m", "fastkv", "serve"]
-        command += ["--config", str(self.config)] if self.config else ["--data-dir", str(self._directory / "data")]
-        env = {**os.environ, "RAFT_NODE_ID": self.node_id, **self.ports(), **(environment or {})}
-        with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=env)
+    def variables(self) -> dict[str, str]:
+        ports = {} if self._has_proxy else {"KV_HTTP_PORT": str(self.http_port), "KV_RAFT_PORT": str(self.raft_port)}
+        return ports | super().variables()
 
-    def kill(self) -> None:
-        """Send SIGKILL and wait for the process to exit."""
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
+    ports = variables
 
-    def stop(self) -> int:
-        """Send SIGTERM and return the exit status."""
-        assert self.process is not None
-        self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(timeout=60)
-
-    @property
-    def running(self) -> bool:
-        return self.process is not None and self.process.poll() is None
-
-    def listens(self) -> bool:
-        """Return whether the HTTP port accepts connections."""
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.http_port)) == 0
-
-    def log_text(self) -> str:
-        return self.log_path.read_text(errors="replace")
-
-    def request(
-        self,
-        method: str,
-        path: str,
-        body: bytes | None = None,
-        headers: Mapping[str, str] | None = None,
-        *,
-        timeout_s: float = 30.0,
-    ) -> tuple[int, Any]:
-        """Send a request, and return the status and the body (parsed if JSON). Raises OSError if the node is down."""
-        if self.tls is None:
-            connection = http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=timeout_s)
-        else:
-            connection = http.client.HTTPSConnection("127.0.0.1", self.http_port, timeout=timeout_s, context=self.tls)
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Send SIGSTOP, wait until the node has stopped, and resume it on exit."""
+        self.signal(signal.SIGSTOP)
         try:
-            connection.request(method, path, body, {**self.headers, **(headers or {})})
-            response = connection.getresponse()
-            content = response.read()
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
+            yield
         finally:
-            connection.close()
-        is_json = response.headers.get_content_type() == "application/json"
-        return response.status, json.loads(content) if is_json else content
+            self.signal(signal.SIGCONT)
 
     def put(self, key: str, value: str) -> tuple[int, Any]:
-        body = json.dumps({"value": value}).encode()
-        return self.request("PUT", f"/kv/{key}", body, {"Content-Type": "application/json"})
+        return self.request("PUT", f"/kv/{key}", {"value": value})
 
     def get(self, key: str, query: str = "") -> tuple[int, Any]:
         return self.request("GET", f"/kv/{key}{query}")
 
-    def status(self) -> dict[str, Any]:
-        """Return the response to GET /cluster/status, or {} if the request fails."""
-        try:
-            status, answer = self.request("GET", "/cluster/status", timeout_s=10)
-        except (OSError, http.client.HTTPException):
-            return {}
-        return answer if status == 200 else {}
+    def problems(self) -> str:
+        """Return the problems that GET /health lists. Waits for a node that is starting."""
+        return "; ".join(eventually(self.health, what=f"{self.node_id} to respond")["problems"])
+
+    def metrics(self) -> dict[str, float]:
+        """Return one scrape, by names without `fastkv_` and with their labels."""
+        lines = self.request("GET", "/metrics")[1].decode().splitlines()
+        samples = (line.removeprefix("fastkv_").rsplit(" ", 1) for line in lines if not line.startswith("#"))
+        return {name: float(value) for name, value in samples}
+
+    def metric(self, name: str) -> float:
+        return self.metrics()[name]
+
+    def memory_bytes(self, field: str) -> int:
+        """Return a field of /proc/PID/status, such as VmHWM or RssAnon."""
+        return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())[1]) << 10
 
 
-def _to_yaml(sections: dict[str, Any]) -> str:
-    return yaml.safe_dump(sections) if sections else ""
+class Cluster(fastkv.chaos.cluster.Cluster):
+    """A cluster that is configured but not started.
 
+    Args:
+        settings: Configuration by section. `extra` is the same as YAML.
+        etcd: Whether each node has an etcd port.
+        in_process: Whether the nodes run inside this process.
+        proxied: Whether the nodes reach each other through `network`. Each then has its own configuration file.
+        environment: Variables for every start of every node. `wrap` is a command to run each under.
+        ports: The binary protocol and HTTP port of each node in turn, to keep those of an earlier run.
 
-class Cluster:
-    """Several nodes with one configuration file."""
+    The election timeout is TOLERANT_ELECTION_MS unless it is set. A single node keeps the shipped timeout: it cannot
+    lose leadership, and every restart waits for one timeout.
+    """
+
+    node_class = Node
 
     def __init__(
-        self, directory: Path, nodes: int = 3, *, extra: str = "", ports: Sequence[int] | None = None,
-        in_process: bool = False,
-    ) -> None:
-        """Write the configuration. `extra` is more YAML; `ports` lets nodes keep the ports of an earlier run.
-
-        The election timeout is TOLERANT_ELECTION_MS unless `extra` sets it. A single node keeps the shipped timeout:
-        it cannot lose leadership, and every restart waits for one timeout.
-        """
-        self.directory = directory
-        self.ports = ports = ports or free_ports(2 * nodes)
-        names = [f"node-{i + 1}" for i in range(nodes)]
-        listing = "".join(
-            f'    {name}: {{raft: "127.0.0.1:{ports[2 * i]}", http: "127.0.0.1:{ports[2 * i + 1]}"}}\n'
-            for i, name in enumerate(names)
-        )
-        sections = yaml.safe_load(extra) or {}
-        raft = sections.pop("raft", {})
-        own = "".join(f"  {key}: {json.dumps(value)}\n" for key, value in sections.pop("cluster", {}).items())
-        if nodes > 1:
-            raft.setdefault("election_timeout_ms", TOLERANT_ELECTION_MS)
-        config = directory / "cluster.yaml"
-        config.write_text(      # `raft` comes first, so that tests can append nodes to the file
-            f'{_to_yaml({"raft": raft} if raft else {})}'
-            f'cluster:\n{own}  name: "test-{directory.name}"\n  bootstrap_id: "node-1"\n'
-            f'  data_dir: "{directory / "data"}"\n  nodes:\n{listing}{_to_yaml(sections)}'
-        )
-        self.config = config
-        kind = Node
+        self, directory: Path, nodes: int = 3, *, settings: Settings | None = None, extra: str = "", etcd: bool = False,
+        in_process: bool = False, proxied: bool = False, environment: Mapping[str, str] = {}, wrap: Sequence[str] = (),
+        ports: Sequence[int] | None = None,
+    ) -> None:  # fmt: skip
         if in_process:
             from tests.framework.in_process import InProcessNode  # it imports this module, and the whole server
 
-            kind = InProcessNode
-        self.nodes = {
-            name: kind(name, config, ports[2 * i + 1], ports[2 * i], directory) for i, name in enumerate(names)
-        }
+            self.node_class = InProcessNode
+        self._environment, self._wrap, self._ports = environment, wrap, iter(ports or ())
+        defaults: dict[str, Any] = {"cluster": {"name": f"test-{directory.name}"}}
+        if nodes > 1:
+            defaults["raft"] = {"election_timeout_ms": TOLERANT_ELECTION_MS}
+        settings = merge_settings(merge_settings(defaults, yaml.safe_load(extra) or {}), settings or {})
+        directory.mkdir(parents=True, exist_ok=True)
+        super().__init__(directory, nodes, settings=settings, etcd=etcd)
+        self.name = settings["cluster"]["name"]
+        self.ports = [port for node in self for port in (node.raft_port, node.http_port)]
+        if proxied:
+            from tests.framework.network import Network  # it needs a build, unlike some benchmarks
 
-    def __iter__(self) -> Iterator[Node]:
-        return iter(self.nodes.values())
+            routes = {node.node_id: (node.raft_port, *free_ports(1)) for node in self}
+            self.network = self.cleanup.enter_context(Network(routes))
+            for node in self:
+                node.listen_behind_proxy(routes[node.node_id][1])
 
-    @property
-    def endpoints(self) -> str:
-        return ",".join(node.endpoint for node in self)
+    def _make_node(self, name: str) -> Node:
+        node = super()._make_node(name)
+        node.raft_port, node.http_port = next(self._ports, node.raft_port), next(self._ports, node.http_port)
+        node.environment, node.wrap = dict(self._environment), self._wrap
+        return node
 
-    def start(self) -> None:
-        """Start all nodes, and wait until they have a leader and have caught up with it."""
-        first, *others = self
-        is_new = not first.data_path.exists()
-        first.start()
-        if is_new and others:
-            # The bootstrap node campaigns only once, as soon as it has dialled a peer. If that peer has not dialled it
-            # yet, the vote is lost and the cluster waits for an election timeout. So let it listen first.
-            eventually(first.listens, within_s=START_TIMEOUT_S, what=f"{first.node_id} to listen; see {first.log_path}")
-        for node in others:
-            node.start()
-        self.leader()
-        eventually(
-            lambda: all(has_started(node.request("GET", "/health")[1]) for node in self if node.running),
-            within_s=START_TIMEOUT_S, what=f"the nodes to catch up; logs in {self.directory}",
-        )  # fmt: skip
+    def configure(self, **sections: Mapping[str, Any]) -> None:
+        """Change the shared configuration file, which a node reads when it starts."""
+        self.settings = merge_settings(yaml.safe_load(self.config.read_text()), sections)
+        self.config.write_text(yaml.safe_dump(self.settings, sort_keys=False))
 
-    def close(self) -> None:
-        for node in self:
-            node.kill()
-
-    def leader(self, *, among: list[Node] | None = None, within_s: float = START_TIMEOUT_S) -> Node:
-        """Wait until the running nodes, or those in `among`, agree on a leader, and return it."""
-        asked = among if among is not None else [node for node in self if node.running]
-
-        def agreed() -> Node | None:
-            leaders = set()
-            for node in asked:
-                nodes = node.status().get("nodes", {})
-                leaders.add(next((name for name, shown in nodes.items() if shown["is_leader"]), None))
-            leader = leaders.pop() if len(leaders) == 1 else None
-            return self.nodes[leader] if leader in {node.node_id for node in asked} else None
-
-        return eventually(agreed, within_s=within_s, what=f"one leader; logs in {self.directory}")
+    def new_node(self, name: str, *, join: bool = True) -> Node:
+        """Return a node that is no member and not started. Its file lists the members and itself."""
+        node, first = self._make_node(name), next(iter(self))
+        node.configure(cluster={"nodes": {**self.settings["cluster"]["nodes"], name: addresses_of(node)}, "join": join})
+        node.tls, node.headers = first.tls, dict(first.headers)
+        self.cleanup.callback(node.kill)
+        return node
 
     def followers(self) -> list[Node]:
         leader = self.leader()
         return [node for node in self if node is not leader and node.running]
 
+    def transfer_leadership(self, node: Node) -> None:
+        """Request leadership transfers until `node` is the leader."""
+
+        def leads() -> bool:
+            if (leader := self.leader()) is not node:
+                leader.request("POST", "/cluster/leader", {"to": node.node_id})
+            return leader is node
+
+        eventually(leads, within_s=120, what=f"{node.node_id} to lead")
+
+    def wait_until_equal(self, within_s: float = 120) -> dict[str, Any]:
+        """Wait until all nodes have applied the same entries and have the same state. Return the health of one."""
+
+        def agreed() -> dict[str, Any] | None:
+            healths = [node.health() for node in self]
+            states = {tuple(map(health.get, ("applied_index", "revision", "keys", "state_hash"))) for health in healths}
+            return healths[0] if len(states) == 1 else None
+
+        return eventually(agreed, within_s=within_s, what=f"equal states; see {self.directory}")
+
+
+@contextmanager
+def running_cluster(directory: Path, nodes: int = 3, **options: Any) -> Iterator[Cluster]:
+    """Start a `Cluster` with these options, wait until it is ready, and kill the nodes on exit."""
+    with Cluster(directory, nodes, **options) as cluster:
+        cluster.start()
+        yield cluster
+
+
+@contextmanager
+def unconfigured_node(directory: Path) -> Iterator[Node]:
+    """Yield a node without a configuration file that is not started, and kill it on exit."""
+    node = Node("node-1", None, *free_ports(2), directory)
+    try:
+        yield node
+    finally:
+        node.kill()
+
 
 @contextmanager
 def paused(*nodes: Node) -> Iterator[None]:
-    """Stop the nodes with SIGSTOP, wait until they have stopped, and resume them on exit."""
-    processes = [node.process for node in nodes if node.process is not None]
-    try:
-        for process in processes:
-            process.send_signal(signal.SIGSTOP)
-        for process in processes:
-            os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+    """Pause the nodes, and resume them on exit."""
+    with ExitStack() as stack:
+        for node in nodes:
+            stack.enter_context(node.paused())
         yield
-    finally:
-        for process in processes:
-            process.send_signal(signal.SIGCONT)
-
-
-@contextmanager
-def running_cluster(directory: Path, nodes: int = 3, *, extra: str = "", in_process: bool = False) -> Iterator[Cluster]:
-    """Start a cluster, wait for a leader, and kill the nodes on exit."""
-    cluster = Cluster(directory, nodes, extra=extra, in_process=in_process)
-    try:
-        cluster.start()
-        yield cluster
-    finally:
-        cluster.close()

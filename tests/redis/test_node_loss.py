@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,11 +12,8 @@ import redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
-from fastkv.chaos.cluster import Cluster as ChaosCluster
-from fastkv.chaos.network import ProxyNetwork
 from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import Rule
-from tests.framework.cluster import Cluster, eventually, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
@@ -24,45 +21,19 @@ PATIENCE_S = 60
 
 
 def test_sentinel_clients_leave_a_node_that_is_cut_off(tmp_path: Path, modules: Path) -> None:
-    async def scenario(network: ProxyNetwork, cluster: ChaosCluster) -> None:
-        ports = [address.raft_port for address in network.addresses.values()]
-        sentinel = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports])
-        client = sentinel.master_for("chaos", retry=Retry(ConstantBackoff(0.1), 300))
-
-        def write() -> str:
+    with running_cluster(tmp_path, proxied=True, extra=FAST_ELECTIONS) as cluster:
+        sentinel = redis.sentinel.Sentinel([("127.0.0.1", node.raft_port) for node in cluster])
+        command = ["node", "failing_over.mjs", cluster.name, *(str(node.raft_port) for node in cluster)]
+        ioredis = subprocess.Popen(command, cwd=modules, stdout=subprocess.PIPE, text=True)
+        cluster.cleanup.callback(cluster.cleanup.enter_context(ioredis).kill)
+        served_by = (cluster.nodes[line.strip()] for line in ioredis.stdout)
+        lost = next(served_by)
+        with sentinel.master_for(cluster.name, retry=Retry(ConstantBackoff(0.1), 300)) as client:
             client.set("redis-py", "1")
-            return str(client.info("server")["fastkv_node"])
-
-        ioredis = await asyncio.create_subprocess_exec(
-            "node", "failing_over.mjs", "chaos", *map(str, ports), cwd=modules, stdout=asyncio.subprocess.PIPE
-        )
-        assert ioredis.stdout is not None
-        try:
-            lost = (await ioredis.stdout.readline()).decode().strip()
-            await asyncio.to_thread(write)
-            others = [name for name in cluster.names if name != lost]
-            await network.set({pair: Rule(blocked=True) for name in others for pair in ((lost, name), (name, lost))})
-            while (served_by := (await ioredis.stdout.readline()).decode().strip()) == lost:
-                pass
-            assert served_by in others
-            assert await asyncio.to_thread(write) in others
-        finally:
-            ioredis.kill()
-            await ioredis.wait()
-            client.close()
-
-    async def main() -> None:
-        network = ProxyNetwork(["node-1", "node-2", "node-3"])
-        cluster = ChaosCluster(tmp_path, network)
-        await network.start()
-        try:
-            await cluster.start()
-            await asyncio.wait_for(scenario(network, cluster), 2 * PATIENCE_S)
-        finally:
-            cluster.kill_all()
-            await network.close()
-
-    asyncio.run(main())
+            with cluster.network.cut_off(lost, list(cluster)):
+                assert any(node is not lost for node in served_by)
+                client.set("redis-py", "2")
+                assert client.info("server")["fastkv_node"] != lost.node_id
 
 
 def test_a_burst_of_messages_reaches_subscribers_that_read_late(nodes: list[redis.Redis]) -> None:

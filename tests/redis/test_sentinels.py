@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import signal
@@ -16,9 +15,8 @@ from typing import Any
 import pytest
 import redis
 
-from fastkv.chaos.network import ProxyNetwork
 from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import Rule
+from fastkv.chaos.proxy import BLOCKED, PASS
 from tests.cli.import_export.following import running_redis, running_replica, running_sentinel
 from tests.fixtures import checkouts
 from tests.framework.cluster import Cluster, Node, eventually, paused
@@ -260,33 +258,17 @@ def test_a_lost_replica_moves_no_client_and_may_return_at_another_address(deploy
 @pytest.mark.long
 @pytest.mark.parametrize("blocked", ["in out", "in", "out"])
 def test_clients_leave_a_master_that_is_cut_off(tmp_path: Path, blocked: str) -> None:
-    network = ProxyNetwork(["node-1", "node-2", "node-3"])
-
-    def scenario(cluster: Cluster, loop: asyncio.AbstractEventLoop) -> None:
-        for node in cluster:
-            node.listen_behind_proxy(network.addresses[node.node_id].raft_port)
+    with Cluster(tmp_path, proxied=True, extra="raft: {election_timeout_ms: 500}") as cluster:
         deployment = Deployment(cluster)
         old = deployment.master()
-        inward = [(node.node_id, old.node_id) for node in deployment.others(old)]
-        pairs = {"in": inward, "out": [(to, source) for source, to in inward]}
+        others = deployment.others(old)
         with writing(deployment.name, deployment.sentinels_from(old)) as clients:
-            rules = {pair: Rule(blocked=True) for direction in blocked.split() for pair in pairs[direction]}
-            asyncio.run_coroutine_threadsafe(network.set(rules), loop).result()
+            for direction in blocked.split():
+                cluster.network.set_between(*{"in": (others, [old]), "out": ([old], others)}[direction], BLOCKED)
             check_moved_once(clients, data_port(old))
         assert "role:master" not in call(data_port(old), "INFO", "replication")
-        asyncio.run_coroutine_threadsafe(network.set({}), loop).result()
+        cluster.network.set_around(old, others, PASS)
         assert deployment.master() is not old
-
-    async def main() -> None:
-        ports = [port for each in network.addresses.values() for port in (each.advertised_port, each.http_port)]
-        await network.start()
-        try:
-            with closing(Cluster(tmp_path, ports=ports, extra="raft: {election_timeout_ms: 500}")) as cluster:
-                await asyncio.to_thread(scenario, cluster, asyncio.get_running_loop())
-        finally:
-            await network.close()
-
-    asyncio.run(main())
 
 
 @pytest.mark.long

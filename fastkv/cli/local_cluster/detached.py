@@ -10,7 +10,7 @@ import json
 import os
 import subprocess
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -87,19 +87,19 @@ def log_path(data_dir: Path, node_id: str) -> Path:
     return data_dir / f"{node_id}.log"
 
 
-def start(plan: ClusterPlan, *, only: Collection[str] = (), environ: Mapping[str, str] = os.environ) -> None:
-    """Start every node, or `only` some, in a session of its own and record it. On failure, stop the cluster."""
+def start(plan: ClusterPlan) -> None:
+    """Start every node in a session of its own and record it. On failure, stop the cluster."""
     plan.data_dir.mkdir(parents=True, exist_ok=True)
-    started: dict[str, DetachedNode] = read_record(plan.data_dir) if only else {}
+    started: dict[str, DetachedNode] = {}
     try:
-        for name in only or plan.nodes:
+        for name in plan.nodes:
             with log_path(plan.data_dir, name).open("ab") as log:
                 process = subprocess.Popen(
                     plan.command(name),
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,
-                    env=node_environment(environ),
+                    env=node_environment(os.environ),
                     start_new_session=True,
                 )
             process.returncode = 0  # the node outlives this process: suppress Popen's ResourceWarning

@@ -21,20 +21,6 @@ Status = dict[str, Any]
 """The response of `GET /cluster/status`."""
 
 
-def fetch_status(address: HostPort, timeout_s: float = PROBE_TIMEOUT_S) -> Status | None:
-    """Return one node's view of the cluster, or None if it does not respond."""
-    connection = http.client.HTTPConnection(address.host, address.port, timeout=timeout_s)
-    try:
-        connection.request("GET", "/cluster/status")
-        response = connection.getresponse()
-        status = json.loads(response.read()) if response.status == 200 else None
-    except (OSError, http.client.HTTPException, ValueError):
-        return None
-    finally:
-        connection.close()
-    return status if isinstance(status, dict) else None
-
-
 def leader_of(statuses: Iterable[Status | None]) -> str | None:
     """Return the node that claims to be the leader; if several do, the one with the highest term."""
     claims = []

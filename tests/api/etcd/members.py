@@ -17,7 +17,7 @@ from tests.api.etcd.secure import wait_for_port
 def joining(cluster, name, ports, directory):
     """Run a new member on three ports, and yield its URLs."""
     raft, http, etcd = ports
-    config = yaml.safe_load(next(cluster.nodes[0].log_path.parent.glob("**/settings.yaml")).read_text())
+    config = yaml.safe_load(cluster.nodes[0].log_path.with_name("cluster.yaml").read_text())
     config["cluster"]["nodes"][name] = {"raft": f"{HOST}:{raft}", "http": f"{HOST}:{http}"}
     (directory / "joining.yaml").write_text(yaml.safe_dump(config))
     options = ["--config", directory / "joining.yaml", "--node-id", name, "--join", "--etcd-port", str(etcd)]

@@ -20,6 +20,7 @@ from fastkv.chaos.ports import HOST, free_ports
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import SETTINGS
+from tests.api.etcd.members import pid_of
 from tests.api.etcd.watch_stream import WatchStream
 from tests.framework.cluster import eventually
 
@@ -45,7 +46,7 @@ def revisions(events):
 
 
 def send_signal(cluster, node, number):
-    os.kill(cluster._processes[node.name].pid, number)
+    os.kill(pid_of(node), number)
 
 
 def wait_until(is_true):

@@ -16,12 +16,10 @@ import pytest
 import yaml
 
 from fastkv.cli.local_cluster.processes import ProcessRecord
-from fastkv.cli.local_cluster.readiness import fetch_status
-from fastkv.config import HostPort
 from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv
 from tests.cli.processes import pids
-from tests.framework.cluster import eventually
+from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -136,8 +134,7 @@ def test_a_closed_output_pipe_stops_the_nodes(fastkv: Fastkv) -> None:
 def test_unread_output_blocks_neither_the_nodes_nor_the_stop(fastkv: Fastkv) -> None:
     environ = {"FAKE_NODES": "node-2=talkative"}
     process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data), **environ)
-    address = HostPort("127.0.0.1", fastkv.base + 6)
-    eventually(lambda: fetch_status(address), within_s=LIMIT_S, what="node-2 to serve")
+    eventually(Node("node-2", None, fastkv.base + 6, 0, fastkv.data).status, within_s=LIMIT_S, what="node-2 to serve")
     process.send_signal(signal.SIGINT)
     assert process.wait(LIMIT_S) == 0
     assert process.stdout is not None

@@ -13,7 +13,7 @@ from tests.e2e.leadership import transfer_leadership
 from tests.framework.cluster import Cluster, Node
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
-from tests.redis.queues.forwarder import forwarding
+from tests.redis.queues.forwarder import Forwarder
 from tests.redis.queues.libraries import LIBRARIES, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("npm")]
@@ -75,7 +75,7 @@ def run_jobs_and_kill(application: Application, jobs: list[str], leader: Node, a
 def test_every_job_runs_exactly_once(cluster: Cluster, tmp_path: Path, library: Library, kills: int) -> None:
     survivor = cluster.followers()[0]
     with (
-        forwarding([survivor.raft_port]) as forwarder,
+        Forwarder([survivor.raft_port]) as forwarder,
         Application(library, tmp_path, CHECK_RESULTS="1") as application,
     ):
         application.start_workers(forwarder.port)

@@ -14,7 +14,7 @@ import pytest
 from tests.cli.import_export.following import Import, Source, everything, finish, running_redis
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
-from tests.redis.queues.forwarder import forwarding
+from tests.redis.queues.forwarder import Forwarder
 from tests.redis.queues.libraries import BULLMQ, CELERY, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs("npm"), pytest.mark.needs("redis-server")]
@@ -63,7 +63,7 @@ def test_every_job_runs_exactly_once(tmp_path: Path, library: Library) -> None:
     with queue_cluster(tmp_path) as cluster, running_redis() as source:
         node, ports = cluster.followers()[0], [source.port]
         # No lock of a job may expire while the stores are compared.
-        with forwarding(ports) as proxy, Application(library, tmp_path, RECOVER_AFTER_S="600") as application:
+        with Forwarder(ports) as proxy, Application(library, tmp_path, RECOVER_AFTER_S="600") as application:
             application.start_workers(proxy.port)
             application.start_producer(proxy.port)
             with submitting(application) as jobs:

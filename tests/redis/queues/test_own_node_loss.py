@@ -13,7 +13,7 @@ import redis
 from tests.framework.cluster import Cluster
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
-from tests.redis.queues.forwarder import forwarding
+from tests.redis.queues.forwarder import Forwarder
 from tests.redis.queues.libraries import ARQ, BULLMQ, CELERY, CHANNELS, DRAMATIQ, HUEY, RQ, SIDEKIQ, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -46,7 +46,7 @@ def losing_a_reply(cluster: Cluster, directory: Path, library: Library) -> Itera
     doomed = cluster.leader()
     survivors = [node.raft_port for node in cluster if node is not doomed]
     with (
-        forwarding([doomed.raft_port, *survivors]) as forwarder,
+        Forwarder([doomed.raft_port, *survivors]) as forwarder,
         Application(library, directory, RECOVER_AFTER_S="2") as application,
     ):
         application.start_workers(forwarder.port)
