@@ -61,14 +61,18 @@ class Cluster:
         return node
 
     def __enter__(self) -> Self:
-        self.process_group = self.cleanup.enter_context(watchdog("kill -KILL 0"))
-        for node in self:
-            node.process_group = self.process_group
+        self._set_process_group(self.cleanup.enter_context(watchdog("kill -KILL 0")))
         return self
 
     def __exit__(self, *error: object) -> None:
+        self._set_process_group(None)
         with self.cleanup:
             self.close()
+
+    def _set_process_group(self, group: int | None) -> None:
+        self.process_group = group
+        for node in self:
+            node.process_group = group
 
     def __iter__(self) -> Iterator[Node]:
         return iter(self.nodes.values())
