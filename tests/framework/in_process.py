@@ -11,7 +11,7 @@ import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, closing, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 from unittest import mock
@@ -74,7 +74,7 @@ class InProcessNode(Node):
     runtime: _Runtime
     loop: asyncio.AbstractEventLoop
     _exited: Future[int] | None = None
-    _skipped_ns = 0
+    _skipped_ns = _stopped_ns = 0
 
     @asynccontextmanager
     async def serving(self, environment: Mapping[str, str] | None = None) -> AsyncIterator[None]:
@@ -99,7 +99,7 @@ class InProcessNode(Node):
                     raise runtime.failure
 
     def _clock_ns(self) -> int:
-        return boot_time_ns() + self._skipped_ns
+        return (self._stopped_ns or boot_time_ns()) + self._skipped_ns
 
     @contextmanager
     def _logging(self) -> Iterator[None]:
@@ -147,7 +147,8 @@ class InProcessNode(Node):
 
     def _end(self, action: Callable[[], None]) -> int:
         if self.running:
-            self.loop.call_soon_threadsafe(action)
+            with suppress(RuntimeError):        # it has just stopped by itself, and closed its loop
+                self.loop.call_soon_threadsafe(action)
         exited, self._exited = self._exited, None
         return 0 if exited is None else exited.result(TIMEOUT_S)
 
@@ -177,6 +178,10 @@ class InProcessNode(Node):
         is_current = node.leader and node.time.known and node.versions.cluster == node.versions.newest
         return bool(is_current) and has_started(self.call(self.runtime.service.health))
 
+    def stop_clock(self) -> None:
+        """Let only `pass_time` advance the clock of TTLs and leases, so that a test can assert them exactly."""
+        self._stopped_ns = boot_time_ns()
+
     def pass_time(self, seconds: float) -> None:
         """Advance the clock of TTLs and leases. In a cluster, call this on the leader."""
         self._skipped_ns += round(seconds * 1e9)
@@ -185,6 +190,14 @@ class InProcessNode(Node):
     def pass_ticks(self, seconds: float) -> None:
         """Advance the node's ticks, which time out requests, views and elections."""
         self.call(lambda: self.runtime.node.tick(round(seconds / builder.tick_s(self.runtime.config))))
+
+    def revision(self) -> int:
+        """Return the revision that this node has applied."""
+        return self.call(lambda: self.runtime.machine.revision)
+
+    def compact(self) -> None:
+        """Discard this node's history in memory."""
+        self.call(lambda: self.runtime.machine.table.history.trim(0, 0))
 
     @contextmanager
     def commits_held(self) -> Iterator[None]:
