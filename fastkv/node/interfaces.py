@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
-from fastkv.version import OLDEST_PROTOCOL_VERSION
+from fastkv.version import PROTOCOL_VERSION
 
 
 class Transport(Protocol):
@@ -124,7 +124,7 @@ class NodeParameters:
     """A watch with more unread bytes than this is terminated."""
     watch_progress_ticks: int = 1000
     """The maximum time without events before a watch receives a progress notification."""
-    protocol_version: int = OLDEST_PROTOCOL_VERSION
+    protocol_version: int = PROTOCOL_VERSION
     """The newest protocol version that this node may use."""
 
 

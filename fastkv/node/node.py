@@ -178,7 +178,7 @@ class Node:
         self._sender = RaftSender(raft, transport, self._staleness)
         self._persistence = Persistence(raft, log, self._sender.send)
         self._last_ticket = log.durable_ticket
-        self._checkpoint_due = False
+        self._checkpoint_due = self._campaigns_first = False
         self._eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
         self._snapshots = SnapshotServer(store, transport.send, parameters, self._hash_checker.raise_alarm)
         self._fetch = SnapshotFetcher(store, transport.send, parameters, self._fetched)
@@ -259,6 +259,7 @@ class Node:
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
         self._readiness.update()
+        self._advance_bootstrap()
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
         self._installer.trim(self.disk_budget.limit_bytes, awaits_follower=self._admission.awaits_follower(self.now))
         if raft.log.nbytes_in_memory > self.parameters.log_memory_bytes:
@@ -335,6 +336,7 @@ class Node:
             if status.time is not None:
                 self.time.handle_status(node_id, status.time, status.clocks)
             self._long_work.handle_status(node_id, status, self.now)
+            self._advance_bootstrap()
             if status.disk_state or self._writes.refuses_growth or self._writes.is_paused:
                 self._admission.update(self.now)
         elif opcode == Opcode.RECENT_READS:
@@ -399,9 +401,16 @@ class Node:
         self._gossip.report_watchers[field] = on_change
 
     def campaign(self) -> None:
-        """Start an election without waiting for the election timeout."""
-        self.raft.campaign()
-        self._wake()
+        """Start the first election without waiting for the election timeout, as soon as the members have met."""
+        self._campaigns_first = True
+        self._advance_bootstrap()
+
+    def _advance_bootstrap(self) -> None:
+        self.versions.prepare_bootstrap(self.now)
+        if self._campaigns_first and self.raft.term == 0 and not self.raft.awaits_members:
+            self._campaigns_first = False
+            self.raft.campaign()
+            self._wake()
 
     @property
     def addresses(self) -> Addresses:
@@ -539,7 +548,6 @@ class Node:
     def _membership_committed(self) -> None:
         self._members.committed(Membership.decode(self.machine.membership))
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
-        self._member_updater.propose_updates(self.now)
 
     def _installed(self) -> None:
         """Reset the components after the log, the store and Raft have moved to a snapshot."""

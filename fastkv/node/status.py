@@ -217,12 +217,12 @@ class StatusBuilder:
             election_reason=reason_name(raft.transfer_reason),
             membership=raft.membership,
             newest_version=self._versions.newest,
-            cluster_version=self._versions.cluster,
+            cluster_version=self._versions.reported,
             peers=peers,
             status_age_ms={
                 peer: round((now - status.received_tick) * self._parameters.tick_ms) for peer, status in peers.items()
             },
-            reports=self._gossip.last_reports(),
+            reports={peer: status.report for peer, status in self._gossip.last_statuses().items()},
             lags=self._lags(),
             base_index=raft.log.base_index,
             last_index=raft.log.last_index,

@@ -99,7 +99,7 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
     if isinstance(change, Promote) and not leader.caught_up(state, change.node_id):
         raise ChangeRefused(f"{change.node_id} is lagging: it has not caught up with the log yet")
     _check_quorum(raft, state, planned, raft.ticks - raft.parameters.election_ticks if since is None else since)
-    return _append(raft, state, planned)
+    return append_membership(raft, state, planned)
 
 
 def _check_quorum(raft: Raft, state: LeaderState, planned: Membership, since: int) -> None:
@@ -113,7 +113,8 @@ def _check_quorum(raft: Raft, state: LeaderState, planned: Membership, since: in
             )
 
 
-def _append(raft: Raft, state: LeaderState, membership: Membership) -> int:
+def append_membership(raft: Raft, state: LeaderState, membership: Membership) -> int:
+    """Append a membership entry without validating it, and return its index."""
     entry = BatchBuilder()
     entry.append(Kind.ENTRY_CONFIG, membership.encode())
     return leader.append(raft, state, entry.take())
@@ -125,7 +126,7 @@ def maybe_finish_change(raft: Raft, state: LeaderState) -> None:
         return
     membership = raft.membership
     if membership.outgoing:
-        _append(raft, state, membership.final())
+        append_membership(raft, state, membership.final())
     elif raft.node_id not in membership.voters:
         leader_transfer.resign_after_removal(raft, state)        # "steps down once C_new is committed" (4.2.2)
 

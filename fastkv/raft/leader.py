@@ -20,7 +20,7 @@ UNLIMITED_TICKS = 1 << 30
 
 
 def become_leader(raft: Raft) -> None:
-    """Become the leader after winning an election, and append a no-op entry.
+    """Become the leader after winning an election, and append a no-op entry or a new cluster's first membership.
 
     A leader learns what is committed only by committing an entry of its own term (thesis 3.6.2).
     """
@@ -32,6 +32,9 @@ def become_leader(raft: Raft) -> None:
         leader_lease_ns=raft.parameters.leader_lease_ns,
     )
     raft.role, raft.leader, raft.leader_state = LEADER, raft.node_id, state
+    if raft.first_membership is not None:       # the voters stay the same, so it needs no earlier commit (4.1)
+        conf_change.append_membership(raft, state, raft.first_membership)
+        return
     noop = BatchBuilder()
     noop.append(NOOP_KIND, b"")
     append(raft, state, noop.take())

@@ -68,6 +68,11 @@ class Membership:
         """Return whether there are any members. A node that has not joined yet has none."""
         return bool(self.members)
 
+    @property
+    def is_initial(self) -> bool:
+        """Whether this comes from a configuration or a restore. The first leader records at least its own disk ID."""
+        return not any(member.disk for member in self.members)
+
     def get(self, node_id: str) -> Member | None:
         """Return the member with this ID, or None."""
         for member in self.members:

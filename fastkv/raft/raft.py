@@ -93,6 +93,10 @@ class Raft:
         """Leader-only state; None unless `role` is LEADER."""
         self.may_lead = True
         """False while this node is unfit to lead, for example with a slow disk. It then does not campaign."""
+        self.awaits_members = False
+        """Whether this member of a new cluster does not campaign yet, because it has not met the others."""
+        self.first_membership: Membership | None = None
+        """The first entry that this member would append as a new cluster's leader. It has the initial voters."""
         self.is_contended = False
         """Whether this node waits for CPUs. It then saves work, at some cost in latency."""
         self.now_ns = 0
@@ -149,8 +153,8 @@ class Raft:
         self.since_leader += 1
         if self.leader_state is not None:
             leader.tick(self, self.leader_state)
-        elif self.ticks < self.abstains_until:
-            # Save the random part of the timeout, or members that restarted together would campaign together.
+        elif self.ticks < self.abstains_until or self.awaits_members:
+            # Save the random part of the timeout, or members that started together would campaign together.
             self.elapsed = min(self.elapsed, self.parameters.election_ticks - 1)
         elif self.elapsed >= self.election_timeout:
             self.campaign()
@@ -166,7 +170,7 @@ class Raft:
 
     def campaign(self, *, transferred: bool = False) -> None:
         """Start an election if eligible (thesis 3.4, 9.6). `transferred` marks a leadership transfer (3.10)."""
-        eligible = self.leader_state is None and self.may_lead and not self.restoring
+        eligible = self.leader_state is None and self.may_lead and not self.restoring and not self.awaits_members
         if eligible and (transferred or self.ticks >= self.abstains_until) and self.history.may_campaign(self.node_id):
             election.campaign(self, pre_vote=self.parameters.pre_vote and not transferred, transferred=transferred)
 
@@ -431,6 +435,7 @@ class Raft:
         """Switch to the latest membership in the log, which takes effect immediately (thesis 4.1)."""
         self.membership = self.history.newest
         self.peers = self.membership.peers_of(self.node_id)
+        self.awaits_members, self.first_membership = False, None
         if self.leader_state is not None:
             leader.members_changed(self, self.leader_state)
         elif self.role in (FOLLOWER, LEARNER):

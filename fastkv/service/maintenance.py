@@ -29,7 +29,6 @@ from fastkv.service.results import Failure
 
 Deliver = Callable[[int, dict[str, Any]], None]
 QUOTAS_UNSUPPORTED = "some nodes do not support quotas yet: upgrade them first; nothing was done"
-VERSION_POLL_S = 0.02
 SIZE = Rule(int, "A quota.", unit="bytes", maximum=MAX_QUOTA_BYTES)
 
 
@@ -121,8 +120,6 @@ class Maintenance:
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._config.limits.leader_wait_ms / 1000
 
         def done(reply: CommandReply | Failure) -> None:
             if reply.status == Status.OK:
@@ -130,17 +127,15 @@ class Maintenance:
             else:
                 deliver(reply.status, {"error": status_message(reply.status).decode()})
 
-        def submit() -> None:
-            if self._node.versions.cluster >= QUOTAS_MIN_VERSION:
+        def submit(failure: Failure | None) -> None:
+            if failure is not None:
+                done(failure)
+            elif self._node.versions.cluster >= QUOTAS_MIN_VERSION:
                 self._commands.write(UNRESTRICTED, command, done)
-            elif self._node.versions.newest >= QUOTAS_MIN_VERSION and loop.time() < deadline:
-                loop.call_later(VERSION_POLL_S, submit)     # a new cluster needs a moment
-            elif self._node.leader:
-                deliver(Status.UNSUPPORTED, {"error": QUOTAS_UNSUPPORTED})
             else:
-                done(Failure(Status.NO_LEADER))
+                deliver(Status.UNSUPPORTED, {"error": QUOTAS_UNSUPPORTED})
 
-        submit()
+        self._kv.confirm(submit)        # this node may not have applied the cluster's version yet
 
     def defragment(self, deliver: Deliver) -> None:
         """Defragment this node's store, with the deletions that have been acknowledged if there is a leader."""

@@ -33,6 +33,7 @@ class IngressHarness:
         self.table = Table(self.store.get)
         self.wakes = 0
         self.ingress = Ingress(self.table, self.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=OPEN_LIMIT)
+        self.ingress.random_bits = lambda bits: 2
         self.outbox = Outbox()
         self.errors: list[BaseException] = []
         self.sink = CallbackSink(self.outbox, self.errors.append)

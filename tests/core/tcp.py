@@ -65,6 +65,7 @@ class Server:
         self.receive_budget = ReceiveBudget(1 << 20)
         self.outbox = Outbox()
         self.ingress = Ingress(self.table, self._woken, value_limit_bytes=200_000, open_limit_bytes=1 << 24)
+        self.ingress.random_bits = lambda bits: 2
         self.connections: list[ObservedConnection] = []
         self.lost: list[BinaryConnection] = []
         self.protocol_errors: list[tuple[int, str]] = []

@@ -5,20 +5,23 @@ from __future__ import annotations
 import random
 import struct
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
-from fastkv._core.codes import Kind, Opcode
+from fastkv._core.codes import LIMITS_MIN_VERSION, Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.state.apply import SLICE_WORK
 from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.store import StoreMeta
 from fastkv.node import Node, NodeParameters
 from fastkv.node.interfaces import Addresses
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import encode_get
 from fastkv.wire.peer import decode_append, decode_raft, encode_message
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
@@ -72,7 +75,7 @@ class Wire:
 
 
 class Bench:
-    """A test bench for `node-1` of a cluster."""
+    """A test bench for `node-1` of a cluster at `cluster_version`: by default the node's own, and 0 for a new one."""
 
     def __init__(
         self,
@@ -83,7 +86,8 @@ class Bench:
         client_reply_bytes: int = 32 << 20,
         leader_lease_ns: int = 0,
         lease_reads: bool = True,
-        protocol_version: int = 1,
+        protocol_version: int = PROTOCOL_VERSION,
+        cluster_version: int | None = None,
         value_limit_bytes: int = 100,
         open_limit_bytes: int = 8192,
         member_update_ticks: int = 1,
@@ -98,7 +102,12 @@ class Bench:
         self.wire = Wire()
         self.disk = MemoryDisk()
         self.log = MemoryLogStore(self.disk)
-        self.store = MemoryStore(StoredState())
+        version = protocol_version if cluster_version is None else cluster_version
+        members = Membership.of(Member(voter, disk=disk if version else 0) for disk, voter in enumerate(voters, 1))
+        if version:
+            limits = tuple(own_limits or RequestLimits()) if version >= LIMITS_MIN_VERSION else ()
+            members = replace(members, version=version, limits=limits)
+        self.store = MemoryStore(StoredState(meta=StoreMeta(membership=members.encode() if version else b"")))
         self.machine = StateMachine(
             self.store,
             memtable_bytes=memtable_bytes,
@@ -123,7 +132,7 @@ class Bench:
             self.log.recovered.hard_state,
             RaftLog(0, 0, [], self.log),
             random.Random(1),
-            membership=Membership.of(Member(voter, disk=disk) for disk, voter in enumerate(voters, 1)),
+            membership=members,
         )
         parameters = NodeParameters(
             node_id="node-1",

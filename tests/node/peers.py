@@ -28,17 +28,10 @@ def acknowledge(bench: Bench) -> None:
     bench.sync()
 
 
-def finish_upgrade(bench: Bench) -> None:
-    for other in ("node-2", "node-3"):
-        receive_status(bench, other, protocol=3)
-    bench.ticks(1)
-    acknowledge(bench)
-
-
-def change_rules(bench: Bench) -> list[int]:
+def change_rules(bench: Bench, **change: object) -> list[int]:
     """Begin a change, and return where its outcome will be."""
     outcome: list[int] = []
-    asked = {"do": "rules", "set": "user", "name": "root", "roles": ["admin"]}
+    asked = {"do": "rules", **(change or {"set": "user", "name": "root", "roles": ["admin"]})}
     bench.node.admin(asked, lambda status, _: outcome.append(status))
     bench.node.pump()
     return outcome

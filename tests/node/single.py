@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode
 from fastkv._core.log.command import encode_command
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Answer, Bench
 
-NEWEST = 3
+NEWEST = PROTOCOL_VERSION
 
 
 def ending(ttl_ms: int, key: bytes = b"k") -> bytes:
@@ -18,7 +19,7 @@ def put(bench: Bench, ttl_ms: int) -> list[Answer]:
     return bench.ask(Opcode.PUT, ending(ttl_ms))
 
 
-def settled_alone(version, **more):
+def settled_alone(version=PROTOCOL_VERSION, **more):
     """A single node that speaks this version, and knows the time."""
     alone = Bench(("node-1",), protocol_version=version, **more)
     alone.node.campaign()

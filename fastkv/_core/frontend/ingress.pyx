@@ -79,7 +79,7 @@ cdef class Ingress:
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
         self.growth_limit_bytes = PY_SSIZE_T_MAX
-        self.protocol_version = self.newest_version = 1
+        self.protocol_version = self.newest_version = 0xFF      # every feature, unless the node says otherwise
         self.databases = DEFAULT_DATABASES
         self.session_limit = SESSION_LIMIT
         self.refuse_writes = Status.OK
@@ -146,6 +146,8 @@ cdef class Ingress:
         if not needs.log:
             return self.read_unbatched(
                 sink, request_id, operation.opcode, db, (<char*>command.value)[:command.value_len], 0)
+        if not self.protocol_version and needs.version > 1 and not confirmed:       # its entry depends on the version
+            return write_when_confirmed(self, sink, request_id, operation.opcode, db, (<char*>body)[:nbytes])
         if needs.lease and sink.grants is not None and self.protocol_version < LEASE_OWNER_MIN_VERSION:
             # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
             parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
@@ -250,6 +252,8 @@ cdef class Ingress:
         entry[0] = OPEN_SESSION
         if nbytes != SESSION_ENTRY_BYTES or memcmp(body, entry, SESSION_ENTRY_BYTES):
             return self.reject(sink, request_id, Opcode.SESSION, Status.INVALID_REQUEST)
+        if not self.protocol_version:
+            return write_when_confirmed(self, sink, request_id, Opcode.SESSION, 0, (<char*>body)[:nbytes])
         # This node's limit goes into the log, so that all nodes apply the entry identically.
         store_u32(entry + 4, self.session_limit)
         if self.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION:
@@ -273,11 +277,8 @@ cdef class Ingress:
         return self.wake()
 
     cdef WriteBatch batch_for_version(self, uint8_t since):
-        """Return the open batch for writes that need protocol version `since`.
-
-        A new cluster uses version 1 until all members have connected.
-        """
-        if since <= self.protocol_version:
+        """Return the open batch for writes that need protocol version `since`."""
+        if since <= self.protocol_version or since == 1:
             return self.writes
         self.deferred.since = max(self.deferred.since, since)
         return self.deferred
@@ -514,7 +515,11 @@ cdef int write_when_confirmed(
 ) except -1:
     """Check and propose a command once this node has applied every write that was acknowledged before it."""
     def serve():
-        ingress.write(sink, request_id, operation_by_opcode(opcode), db, <const uint8_t*><char*>body, len(body), True)
+        cdef const uint8_t* data = <const uint8_t*><char*>body
+        if opcode == Opcode.SESSION:
+            ingress.open_session(sink, request_id, data, len(body))
+        else:
+            ingress.write(sink, request_id, operation_by_opcode(opcode), db, data, len(body), True)
 
     def fail(status):
         ingress.reject(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)

@@ -70,10 +70,7 @@ class MemberUpdater:
         self._admin = admin
 
     def propose_updates(self, now: int) -> None:
-        """Propose the next pending update.
-
-        Called every few ticks, and after each committed membership change so that a new cluster is ready sooner.
-        """
+        """Propose the next pending update. Called every few ticks."""
         self._members.record_disks()
         if not self._admin.has_scheduled_change:       # these would make the scheduled change fail
             self._addresses.propose_update(now)

@@ -6,12 +6,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, Kind, Status
+from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.requests.auth_guard import AuthGuard
-from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
+from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
 CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
@@ -30,13 +30,11 @@ class _PendingChange:
 
 @dataclass(slots=True)
 class _DeferredChange:
-    """A request that waits until the cluster's protocol version supports it. A new cluster needs a moment."""
+    """A request that waits until the leader can apply it."""
 
     request: Mapping[str, Any]
-    min_version: int
     auth_version: int
     """The version of the permissions that authorized the request."""
-    deadline: int
     deliver: Deliver
 
 
@@ -57,18 +55,11 @@ class AuthChanges:
         return bool(self._waiting or self._deferred)
 
     def submit(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
-        """Execute a change on the leader, or defer it until every node supports it and no request has paused."""
-        if self._raft.membership.version < AUTH_MIN_VERSION or self._machine.is_pinned:
-            self._defer(request, AUTH_MIN_VERSION, deliver, now + self._timeout_ticks)
-        else:
-            self._execute(request, deliver, now)
-
-    def _defer(self, request: Mapping[str, Any], min_version: int, deliver: Deliver, deadline: int) -> None:
-        auth_version = self._machine.table.auth.version
-        self._deferred.append(_DeferredChange(request, min_version, auth_version, deadline, deliver))
-
-    def _execute(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
+        """Execute a change on the leader, or defer it until its first entry is applied and no request has paused."""
         rules = self._machine.table.auth
+        if self._machine.is_pinned or (self._raft.role == LEADER and not self._machine.applied_index):
+            self._deferred.append(_DeferredChange(request, rules.version, deliver))
+            return
         if not self._guard.is_settled or request.get("if_version", rules.version) != rules.version:
             deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
             return
@@ -82,8 +73,8 @@ class AuthChanges:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
         if changed.min_version > self._raft.membership.version:
-            # Half the timeout, so that the refusal arrives before the sender gives up with an unknown outcome.
-            self._defer(request, changed.min_version, deliver, now + self._timeout_ticks // 2)
+            reason = DATABASES_UNSUPPORTED if changed.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
+            deliver(Status.UNSUPPORTED, {"error": reason})
             return
         builder = BatchBuilder()
         builder.append(Kind.ENTRY_RULES, rules.version.to_bytes(8, "little") + document)
@@ -114,15 +105,8 @@ class AuthChanges:
         for item in deferred:
             if self._machine.table.auth.version != item.auth_version:       # its sender may have lost permission
                 item.deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
-            elif self._machine.is_pinned:
-                self._deferred.append(item)
-            elif self._raft.membership.version >= item.min_version:
-                self._execute(item.request, item.deliver, now)
-            elif item.deadline <= now:
-                reason = DATABASES_UNSUPPORTED if item.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
-                item.deliver(Status.UNSUPPORTED, {"error": reason})
             else:
-                self._deferred.append(item)
+                self.submit(item.request, item.deliver, now)
         for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:
             self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "timed out waiting for the change to commit"})
 

@@ -165,9 +165,9 @@ class Gossip:
         statuses = ((peer, self.status_of(peer, now)) for peer in self._statuses)
         return {peer: status for peer, status in statuses if status is not None}
 
-    def last_reports(self) -> dict[str, dict[str, Any]]:
-        """Return the last report of each peer's server, however old."""
-        return {peer: status.report for peer, status in self._statuses.items()}
+    def last_statuses(self) -> dict[str, PeerStatus]:
+        """Return the last status of each peer, however old."""
+        return dict(self._statuses)
 
     def status_of(self, node_id: str, now: int) -> PeerStatus | None:
         """Return a peer's latest status, or None if it has not sent one recently."""

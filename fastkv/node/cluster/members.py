@@ -11,6 +11,7 @@ from fastkv.node.cluster.peer_identities import PeerIdentities
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
+from fastkv.raft.membership import plan
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.members import MemberInfo, Role
 
@@ -172,6 +173,12 @@ class Members:
         # the same ID.
         if self._parameters.disk in membership.removed:
             self._on_removed(f"{self._parameters.node_id} was removed from the cluster")
+
+    def with_disks(self, membership: Membership) -> Membership:
+        """Return the membership with the disk IDs of this node and of the members that have connected."""
+        while (change := self._identities.unrecorded_disk(membership)) is not None:
+            membership = plan(membership, change)
+        return membership
 
     def record_disks(self) -> None:
         """Propose the disk ID of a member that has connected for the first time, if this node is the leader."""

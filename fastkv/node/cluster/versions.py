@@ -6,7 +6,9 @@ decreases. A version's features, such as a new entry kind or field, are used onl
 every member is known to support them.
 
 An unreachable member may run any release, so the version is not raised while a member is down. The exception is a
-member that has never connected: like any node that joins later, it must support the cluster's version (docs/adr/0056).
+member that has never connected: like any node that joins later, it must support the cluster's version.
+
+A new cluster agrees in the same way before its first election, and its first entry has the result (docs/adr/0056).
 
 The limits on a request are agreed in the same way, as the lowest of the members' settings. They are lowered as soon as
 a member reports less, and raised only while none is down.
@@ -14,20 +16,23 @@ a member reports less, and raised only while none is down.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Protocol
 
 from fastkv._core.codes import LIMITS_MIN_VERSION
 from fastkv.errors import NewerVersion
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
-from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits
+from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
 from fastkv.version import __version__
 
 
-class HasAppliedMembership(Protocol):
-    """An object that has the committed membership."""
+class KnownMembers(Protocol):
+    """The part of `Members` that is needed here."""
 
     applied: Membership
+
+    def with_disks(self, membership: Membership) -> Membership: ...
 
 
 def check_version_supported(membership: Membership, newest: int, where: str) -> None:
@@ -48,7 +53,7 @@ class VersionTracker:
         parameters: NodeParameters,
         raft: Raft,
         gossip: Gossip,
-        members: HasAppliedMembership,
+        members: KnownMembers,
         own_limits: tuple[int, ...],
     ) -> None:
         self._own_limits = own_limits
@@ -56,9 +61,9 @@ class VersionTracker:
         self._raft = raft
         self._gossip = gossip
         self._members = members
-        self._term = 0
-        self._leader_since = 0
-        """The tick at which this node first looked for updates in `_term`."""
+        self._quorum_since: int | None = None
+        """The tick since which this node has heard from a majority of its new cluster."""
+        self.prepare_bootstrap(0)
 
     @property
     def newest(self) -> int:
@@ -67,8 +72,18 @@ class VersionTracker:
 
     @property
     def cluster(self) -> int:
-        """The cluster's committed version. Entries that need a later one must not be proposed or forwarded."""
-        return self._members.applied.version
+        """The cluster's committed version. Entries that need a later one must not be proposed or forwarded.
+
+        It is 0 until this node has applied a membership. Requests that depend on the version wait for that.
+        """
+        return self._members.applied.version if self._members.applied else 0
+
+    @property
+    def reported(self) -> int:
+        """The version that clients are shown: the cluster's, or the one that it is about to start with."""
+        if self._raft.first_membership is not None:
+            return self._raft.first_membership.version
+        return self.in_log if self._members.applied.is_initial else self.cluster
 
     @property
     def in_log(self) -> int:
@@ -78,38 +93,46 @@ class VersionTracker:
         """
         return self._raft.membership.version if self._raft.membership else 0
 
+    def prepare_bootstrap(self, now: int) -> None:
+        """Decide whether a new cluster may elect this node yet, and what the first entry would be."""
+        raft, initial = self._raft, self._raft.membership
+        if not initial or not initial.is_initial:
+            return
+        heard = 1 + sum(self._gossip.status_of(peer, now) is not None for peer in raft.peers)
+        if heard < quorum.size(initial.voters):
+            self._quorum_since = None
+        elif self._quorum_since is None:
+            self._quorum_since = now
+        # Members that start together get time to connect. Requests that wait for a leader must not time out.
+        waited = -1 if self._quorum_since is None else now - self._quorum_since
+        raft.awaits_members = heard < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
+        statuses = [status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers]
+        version, limits = self._agree(statuses, is_complete=True)
+        raft.first_membership = replace(self._members.with_disks(initial), version=version, limits=limits)
+
     def propose_update(self, now: int) -> None:
         """Propose the version and the limits that suit all members, if this node leads. Called every few ticks."""
         raft, current = self._raft, self._raft.membership
         if raft.role != LEADER or raft.history.index > raft.commit_index:
             return
-        statuses, is_complete = self._statuses(now)
-        version = min([self.newest, *(status.protocol for status in statuses)]) if is_complete else current.version
-        reported = [self._own_limits, *(status.limits for status in statuses if status.limits)]
-        if current.limits and not is_complete:
-            reported.append(current.limits)
-        limits = tuple(map(min, zip(*reported, strict=True)))
+        recent = self._gossip.recent_statuses(now)
+        # A member's disk ID is recorded when it first connects.
+        missing = {member.node_id for member in current.members if member.disk} - {raft.node_id, *recent}
+        version, limits = self._agree([recent[peer] for peer in raft.peers if peer in recent], is_complete=not missing)
         try:
             if version > current.version:
-                raft.change(RaiseVersion(version, limits if version >= LIMITS_MIN_VERSION else ()))
-            elif current.version >= LIMITS_MIN_VERSION and limits != current.limits:
+                raft.change(RaiseVersion(version, limits))
+            elif limits != current.limits:
                 raft.change(RecordLimits(limits))
         except ChangeRefused:
             return              # retried on a later call
 
-    def _statuses(self, now: int) -> tuple[list[PeerStatus], bool]:
-        """Return the recent statuses of the other members, and whether no member that counts is missing."""
-        raft = self._raft
-        if self._term != raft.term:
-            self._term, self._leader_since = raft.term, now
-        # Members that start together get time to connect. Requests that wait for the version must not time out.
-        is_starting = now - self._leader_since < self._parameters.leader_wait_ticks // 3
-        statuses, is_complete = [], True
-        for member in raft.membership.members:
-            if member.node_id == raft.node_id:
-                continue
-            if (status := self._gossip.status_of(member.node_id, now)) is not None:
-                statuses.append(status)
-            elif member.disk or is_starting:        # a member's disk ID is recorded when it first connects
-                is_complete = False
-        return statuses, is_complete
+    def _agree(self, statuses: list[PeerStatus], *, is_complete: bool) -> tuple[int, tuple[int, ...]]:
+        """Return the version and the limits that suit this node and these peers. If any is missing, neither rises."""
+        current = self._raft.membership
+        supported = min([self.newest, *(status.protocol for status in statuses)])
+        version = max(current.version, supported) if is_complete else current.version
+        reported = [self._own_limits, *(status.limits for status in statuses if status.limits)]
+        if current.limits and not is_complete:
+            reported.append(current.limits)
+        return version, tuple(map(min, zip(*reported, strict=True))) if version >= LIMITS_MIN_VERSION else ()

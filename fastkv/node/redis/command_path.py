@@ -89,7 +89,7 @@ class CommandPath:
         leader.on_local_refusal, leader.on_local_outcomes = self._refused, self._deliver
         self.on_old_cluster: Callable[[CommandBatch], None] = lambda batch: batch.waiters.fail(Status.UNSUPPORTED)
         """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
-        self._origin = self._last_id = self._now = self._nbytes = self._led_since = 0
+        self._origin = self._last_id = self._now = self._nbytes = 0
         self._applied_term = machine.applied_term
         self._unsent: list[PendingBatch] = []
         self._active: dict[int, PendingBatch] = {}
@@ -235,16 +235,9 @@ class CommandPath:
                     self._unsent.append(pending)
 
     def _is_old_cluster(self, pending: PendingBatch) -> bool:
-        """A new cluster starts at version 1 too, but leaves it once its first leader knows all nodes' versions."""
-        version = self.ingress.ingress.protocol_version
-        if version >= EFFECTS_MIN_VERSION:
+        if not 0 < self.ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
             return False
-        if version > 1 or self._parameters.protocol_version < EFFECTS_MIN_VERSION:
-            return pending.wait is None or (bool(self._raft.leader) and self._now >= pending.leader_deadline)
-        if not self._raft.leader:
-            return False
-        self._led_since = self._led_since or self._now
-        return self._now >= self._led_since + self._parameters.leader_wait_ticks
+        return pending.wait is None or (bool(self._raft.leader) and self._now >= pending.leader_deadline)
 
     def _pass_to_old_cluster(self, pending: PendingBatch) -> None:
         if pending.wait is not None:

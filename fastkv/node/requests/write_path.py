@@ -62,7 +62,7 @@ class WritePath:
         self._waiting_bytes = 0
         self._results = WriteBuffer()
         self.version = 0
-        """The cluster's protocol version."""
+        """The cluster's protocol version; 0 until this node knows it."""
         self.refuses_growth = False
         """Whether the leader refuses the batches that may add data, because a disk is full."""
         self.is_paused = False
@@ -276,7 +276,7 @@ class WritePath:
                 if paced_until < deadline if is_paced else until < min(waiting.leader_deadline, deadline):
                     self._waiting.append(waiting)
                 else:
-                    early = leader and waiting.version > self.version
+                    early = leader and waiting.version > self.version > 0
                     self._fail(waiting.batch, waiting.waiters, Status.UNSUPPORTED if early else status)
             self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
 

@@ -101,7 +101,7 @@ def test_collections_are_refused(command):
 def test_a_new_cluster_agrees_on_its_version_instead_of_using_the_upgrade_path():
     with connected() as conn:
         node, passed = conn.bench.node, []
-        node.ingress.protocol_version, node.commands.on_old_cluster = 1, passed.append
+        node.ingress.protocol_version, node.commands.on_old_cluster = 0, passed.append
         conn._loop.call_later(0.05, setattr, node.ingress, "protocol_version", PROTOCOL_VERSION)
         conn._loop.call_later(0.06, node.ingress.request_wake)
         replies = conn.wait(*(conn.another().send(each) for each in ("SET k v", "RPUSH q job", "BLPOP q 0")))

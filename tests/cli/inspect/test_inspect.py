@@ -10,7 +10,6 @@ from typing import Any
 import lmdb
 import pytest
 
-from fastkv.version import PROTOCOL_VERSION
 from tests.cli.processes import fastkv
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
@@ -23,7 +22,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_cluster(tmp_path_factory.mktemp("cluster")) as running:
         leader = running.leader()
         # The last of the entries that a new cluster writes by itself: so none of them comes between those of the tests.
-        eventually(lambda: leader.status()["protocol_version"] == PROTOCOL_VERSION, within_s=WITHIN_S, what="a version")
         for number in range(30):
             assert leader.put(f"user:{number:02d}", f"name {number}")[0] == 201
         assert leader.request("PUT", "/kv/raw", b"\xff\xfe")[0] == 201
@@ -92,7 +90,7 @@ def test_raft_shows_the_log_of_each_node(cluster: Cluster) -> None:
     assert [entry["key"] for entry in view["logs"][0]["entries"] if "key" in entry][-2:] == ["user:29", "raw"]
     status, out, _ = fastkv(cluster.endpoints, "inspect", "raft", "--first", "1", "--limit", "3")
     assert status == 0
-    assert "noop" in out.decode()
+    assert "config" in out.decode()
 
 
 def test_the_smoke_test_leaves_nothing_behind(cluster: Cluster) -> None:

@@ -46,7 +46,6 @@ def test_writes_are_batched_in_the_log_encoding(harness: IngressHarness) -> None
 
 def test_the_node_sets_the_value_limit(harness: IngressHarness) -> None:
     """The client leaves room for it, and may have written anything there."""
-    harness.ingress.protocol_version = harness.ingress.newest_version = 3
     harness.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", b"\xff\xff\xff\xffmore"))
     harness.ingress.submit(harness.sink, 1, Opcode.APPEND_VALUE, b"k", bytes(4) + b"more", compare=3)
     taken = harness.ingress.take_writes()
@@ -56,7 +55,6 @@ def test_the_node_sets_the_value_limit(harness: IngressHarness) -> None:
 
 
 def test_a_value_of_the_limit_can_be_appended_from_either_side(harness: IngressHarness) -> None:
-    harness.ingress.protocol_version = harness.ingress.newest_version = 3
     longest = bytes(4 + VALUE_LIMIT)
     harness.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", longest))
     harness.ingress.submit(harness.sink, harness.sink.expect(lambda *_: None), Opcode.APPEND_VALUE, b"k", longest)
@@ -116,12 +114,15 @@ WRONG_WRITES = [
 def test_an_invalid_write_is_rejected_immediately(
     harness: IngressHarness, opcode: int, body: bytes, status: Status
 ) -> None:
+    if status == Status.UNSUPPORTED:
+        harness.ingress.newest_version = 1
     text = refusal(Limit.VALUE_SIZE, 1001, 1000) if status == Status.VALUE_TOO_LARGE else status_message(status)
     assert harness.ask_now(opcode, body) == (status, 0, 0, text)
     assert harness.nothing_taken()
 
 
 def test_a_session_is_opened_with_the_limit_of_this_node(harness: IngressHarness) -> None:
+    harness.ingress.protocol_version = 1        # whose entry has no ID
     assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
     harness.ingress.session_limit = 77
     assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
@@ -132,7 +133,6 @@ def test_a_session_is_opened_with_the_limit_of_this_node(harness: IngressHarness
 
 def test_session_ids_are_unpredictable(harness: IngressHarness) -> None:
     drawn = iter([2**62, 0])
-    harness.ingress.protocol_version = 3
     harness.ingress.random_bits = lambda bits: next(drawn)
     for _ in range(2):
         assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
@@ -157,7 +157,6 @@ def test_session_and_idempotent_writes_are_accepted_unchanged(harness: IngressHa
 
 
 def test_the_largest_key_and_value_are_accepted(harness: IngressHarness) -> None:
-    harness.ingress.protocol_version = harness.ingress.newest_version = 7
     assert harness.ask(Opcode.PUT, put_body(b"k" * 4096, bytes(VALUE_LIMIT))) == []
     assert not harness.nothing_taken()
 

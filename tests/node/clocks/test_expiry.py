@@ -15,7 +15,7 @@ from fastkv.wire.peer import encode_forward
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Bench
 from tests.node.peers import acknowledge, receive_status
-from tests.node.single import NEWEST, ending, put, settled_alone
+from tests.node.single import ending, put, settled_alone
 
 BEGIN_MS = 1_000_000_000
 
@@ -29,15 +29,9 @@ def kinds(bench: Bench) -> list[int]:
 @pytest.fixture
 def leader() -> Bench:
     """It leads a cluster of the newest version, and was elected before anybody has said how late it is."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=NEWEST)
+    bench = Bench(("node-1", "node-2", "node-3"))
     bench.wall_ms = BEGIN_MS
     bench.lead()
-    for other in ("node-2", "node-3"):
-        receive_status(bench, other, protocol=NEWEST)
-    bench.ticks(1)
-    acknowledge(bench)
-    assert bench.node.versions.cluster == NEWEST
-    bench.wire.sent.clear()
     return bench
 
 
@@ -53,7 +47,7 @@ def test_a_write_with_a_ttl_waits_until_the_time_is_known(leader: Bench) -> None
     assert kinds(leader) == [Kind.ENTRY_PUT], "others need not wait"
     assert len(plain) == 1
     assert answers == []
-    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
     assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT]
     acknowledge(leader)
@@ -77,7 +71,7 @@ def test_a_forwarded_write_waits_too_and_follows_a_time_entry(leader: Bench) -> 
     leader.node.peer_frame("node-2", Opcode.FORWARD, 0, 7, frame[16:])
     leader.node.pump()
     assert kinds(leader) == []
-    receive_status(leader, "node-3", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-3", time=[BEGIN_MS, 0])
     leader.ticks(1)
     assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT]
     acknowledge(leader)
@@ -87,7 +81,7 @@ def test_a_forwarded_write_waits_too_and_follows_a_time_entry(leader: Bench) -> 
 
 
 def test_due_keys_expire_once_and_in_the_same_tick(leader: Bench) -> None:
-    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
     leader.node.pump()
@@ -106,7 +100,7 @@ def test_due_keys_expire_once_and_in_the_same_tick(leader: Bench) -> None:
 
 
 def test_a_command_after_the_deadline_does_not_find_the_key(leader: Bench) -> None:
-    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
     leader.node.pump()
@@ -124,7 +118,7 @@ def test_a_command_after_the_deadline_does_not_find_the_key(leader: Bench) -> No
 
 
 def test_a_transferring_leader_writes_neither_the_time_nor_the_command(leader: Bench) -> None:
-    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
     leader.node.raft.transfer("node-2")
     last_index = leader.node.raft.log.last_index
@@ -141,7 +135,7 @@ def test_a_transferring_leader_writes_neither_the_time_nor_the_command(leader: B
 
 
 def test_a_cluster_of_the_previous_version_gets_no_unsupported_entry() -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=NEWEST)
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=2)
     bench.lead()
     receive_status(bench, "node-2", protocol=2, time=[BEGIN_MS, 0])
     bench.ticks(1)
@@ -167,7 +161,7 @@ def test_remaining_keys_expire_in_portions_once_all_nodes_support_that(version, 
 
 @pytest.mark.parametrize("ticks_before", range(5))
 def test_every_tick_wakes_the_node_for_due_keys(ticks_before):
-    alone = settled_alone(NEWEST, member_update_ticks=5)
+    alone = settled_alone(member_update_ticks=5)
     put(alone, 100)
     alone.ticks(1)
     alone.sync()

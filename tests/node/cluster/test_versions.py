@@ -7,12 +7,13 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import CompareTarget, Kind, Opcode, Relation, Status
+from fastkv._core.codes import OPEN_SESSION, CompareTarget, Kind, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.raft import Member, Membership, Message, RaiseVersion
 from fastkv.raft.messages import APPEND_REPLY
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.counter import decode_number, encode_number
 from fastkv.wire.transactions import Compare, encode_transaction, get_step
 from tests.node.conftest import Bench
@@ -21,7 +22,7 @@ from tests.node.peers import acknowledge, receive_status
 
 @pytest.fixture
 def leader() -> Bench:
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=2)
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=2, cluster_version=1)
     bench.lead()
     return bench
 
@@ -78,10 +79,6 @@ def test_only_a_member_that_has_connected_holds_the_version_back(leader: Bench, 
     raft.membership = raft.membership.with_member(Member("node-3", disk=disk))
     receive_status(leader, "node-2", protocol=2)
     leader.ticks(1)
-    assert leader.node.versions.in_log == 1, "node-3 may be starting"
-    for _ in range(leader.node.parameters.leader_wait_ticks // 2):
-        leader.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=1))
-        leader.ticks(1)
     assert leader.node.versions.in_log == version
 
 
@@ -115,7 +112,7 @@ def test_not_raised_while_a_membership_change_is_requested(leader: Bench) -> Non
 
 
 def test_a_single_node_upgrades_by_itself() -> None:
-    bench = Bench(("node-1",), protocol_version=2)
+    bench = Bench(("node-1",), protocol_version=2, cluster_version=1)
     bench.lead()
     bench.ticks(1)
     bench.sync()
@@ -144,6 +141,57 @@ def test_a_node_does_not_start_if_the_cluster_version_exceeds_its_own() -> None:
         check_version_supported(Membership(version=3), 2, "data/node-1")
 
 
+# -- a new cluster ---------------------------------------------------------------------------------------------------
+
+
+def meet(bench: Bench, node_id: str, version: int) -> None:
+    assert bench.node.handle_hello(node_id, int(node_id[-1]), "")[0] == Status.OK
+    receive_status(bench, node_id, protocol=version)
+    bench.node.pump()
+
+
+@pytest.mark.parametrize("version", [1, PROTOCOL_VERSION - 1, PROTOCOL_VERSION])
+def test_the_first_entry_has_the_version_that_all_members_support(version: int) -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
+    assert bench.node.status().cluster_version == PROTOCOL_VERSION
+    bench.node.campaign()
+    bench.ticks(100)
+    meet(bench, "node-2", PROTOCOL_VERSION)
+    assert not bench.wire.messages(), "node-3 may be starting"
+    meet(bench, "node-3", version)
+    assert bench.wire.messages()
+    bench.lead()
+    first = Membership.decode(bench.machine.membership)
+    assert (bench.machine.applied_index, first.version, bench.node.status().cluster_version) == (1, version, version)
+    assert [member.disk for member in first.members] == [1, 2, 3]
+    assert bool(first.limits) == (version == PROTOCOL_VERSION)
+
+
+@pytest.mark.parametrize("version", [3, PROTOCOL_VERSION], ids=["pinned and down", "never connected"])
+def test_a_majority_starts_a_new_cluster_after_a_wait(version: int) -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
+    if version < PROTOCOL_VERSION:
+        meet(bench, "node-3", version)
+    bench.ticks(bench.node.parameters.status_expiry_ticks + 1)
+    meet(bench, "node-2", PROTOCOL_VERSION)
+    bench.ticks(bench.node.parameters.leader_wait_ticks // 3)
+    bench.lead()
+    bench.ticks(2)
+    assert (bench.node.versions.cluster, bench.node.versions.in_log) == (version, version)
+
+
+def test_requests_before_the_first_election_get_the_newest_version() -> None:
+    bench = Bench(("node-1",), cluster_version=0)
+    session, counter = bench.ask(Opcode.SESSION, bytes([OPEN_SESSION]) + bytes(7)), add(bench, 5)
+    bench.node.pump()
+    bench.lead()
+    for _ in range(3):
+        bench.ticks(1)
+        bench.sync()
+    assert [answer[0] for answer in session + counter] == [Status.OK] * 2
+    assert session[0][2] > bench.machine.applied_index, "in version 1, a session's ID is the index of its entry"
+
+
 # -- operations that came with a version -----------------------------------------------------------------------------
 
 
@@ -153,8 +201,8 @@ def add(bench: Bench, number: int) -> list[Any]:
 
 @pytest.fixture
 def young() -> Bench:
-    """The leader of a cluster that has just been made, and whose members have not all met. It is newer than they."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=4)
+    """An upgraded leader that has not heard from the other members yet."""
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=4, cluster_version=1)
     bench.lead()
     return bench
 

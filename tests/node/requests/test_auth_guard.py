@@ -9,24 +9,17 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.wire.peer import encode_forward
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, change_rules, finish_upgrade
+from tests.node.peers import acknowledge, change_rules
 
 PUT = encode_command(1, b"k", b"v")
 
 
 @pytest.fixture
-def former() -> Bench:
-    """The leader of a cluster whose other members have said nothing of their release."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3)
+def leader() -> Bench:
+    bench = Bench(("node-1", "node-2", "node-3"))
     bench.lead()
     bench.node.guard.auth_required = True
     return bench
-
-
-@pytest.fixture
-def leader(former: Bench) -> Bench:
-    finish_upgrade(former)
-    return former
 
 
 def forward(bench: Bench, stamp: int) -> None:
@@ -65,22 +58,6 @@ def test_a_forwarded_write_admitted_under_other_rules_is_rejected(leader: Bench)
     forward(leader, leader.node.guard.stamp)
     acknowledge(leader)
     assert statuses(leader) == [Status.OK]
-
-
-def test_nodes_without_auth_support_get_no_rules(former: Bench) -> None:
-    """They would stop."""
-    last = former.node.raft.log.last_index
-    outcome = change_rules(former)
-    former.ticks(101)       # request_timeout_ticks is 100
-    assert (outcome, former.node.raft.log.last_index) == ([Status.UNSUPPORTED], last)
-
-
-def test_rules_wait_until_all_nodes_support_them(former: Bench) -> None:
-    outcome = change_rules(former)
-    finish_upgrade(former)
-    former.ticks(1)
-    acknowledge(former)
-    assert outcome == [Status.OK]
 
 
 def test_an_admin_request_admitted_under_other_rules_is_rejected(leader: Bench) -> None:

@@ -8,15 +8,14 @@ from fastkv._core.codes import Opcode, Status
 from fastkv.node.requests.batching import MAX_DELAY_TICKS, SMALL_BATCH_WRITES, TARGET_BATCH_BYTES
 from fastkv.raft.messages import HEARTBEAT, Message
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, change_rules, finish_upgrade
+from tests.node.peers import acknowledge, change_rules
 
 
 @pytest.fixture
 def leader():
     """It has one batch under way."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3, value_limit_bytes=TARGET_BATCH_BYTES)
+    bench = Bench(("node-1", "node-2", "node-3"), value_limit_bytes=TARGET_BATCH_BYTES)
     bench.lead()
-    finish_upgrade(bench)
     bench.node.raft.is_contended = True
     for _ in range(SMALL_BATCH_WRITES + 1):
         bench.put(b"first")

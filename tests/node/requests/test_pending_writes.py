@@ -42,6 +42,7 @@ def test_a_single_node_acknowledges_after_its_sync(single: Bench) -> None:
 def test_nothing_is_pending_once_the_last_write_is_answered(single: Bench) -> None:
     """A clean stop waits for whoever still waits: the last write of a quiet node is not to hold it up."""
     single.lead()
+    single.ticks(1)
     answer = single.put(b"a")
     single.node.pump()
     assert single.node.idle.busy
