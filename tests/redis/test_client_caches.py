@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 import subprocess
-from contextlib import asynccontextmanager, closing
+import threading
+import time
+from contextlib import closing, contextmanager
 
 import pytest
 import redis
 from redis.cache import CacheConfig
 
 import fastkv
-from tests.api.redis.served import Conversation, replies_to, run
+from tests.api.redis.client import Client
 from tests.e2e.leadership import transfer_leadership
 from tests.e2e.scrape import metric
 from tests.fixtures import checkouts, features
@@ -22,46 +23,41 @@ from tests.redis.queues.cluster import queue_cluster
 pytestmark = pytest.mark.e2e
 
 
-class Cache(Conversation):
+class Cache(Client):
     """A RESP3 client. Like Lettuce, it ignores the invalidation of its whole cache."""
 
-    def __init__(self, *streams):
-        super().__init__(*streams)
+    def __init__(self, port):
+        super().__init__(port)
         self.values, self.invalidated = {}, []
 
-    async def answer(self):
-        while isinstance(reply := await super().answer(), list) and reply[:1] == [b"invalidate"]:
+    def answer(self):
+        while isinstance(reply := super().answer(), list) and reply[:1] == [b"invalidate"]:
             for key in reply[1] or ():
                 self.invalidated.append(key.decode())
                 self.values.pop(key.decode(), None)
         return reply
 
-    async def catch_up(self):
+    def catch_up(self):
         """Return the keys that have been invalidated since the last call, by any acknowledged write."""
-        await replies_to(self, "DBSIZE")
-        await replies_to(self, "PING")
+        self.replies("DBSIZE")
+        self.replies("PING")
         keys, self.invalidated = self.invalidated, []
         return keys
 
 
-@asynccontextmanager
-async def connected(node, *commands):
-    client = Cache(*await asyncio.open_connection("127.0.0.1", node.raft_port))
-    with closing(client.writer):
-        assert (await replies_to(client, "HELLO 3", *commands))[1:] == [b"OK"] * len(commands)
+@contextmanager
+def connected(node, *commands):
+    with closing(Cache(node.raft_port)) as client:
+        assert client.replies("HELLO 3", *commands)[1:] == [b"OK"] * len(commands)
         yield client
 
 
 def on_follower(cluster, options, scenario):
     """Run a scenario with a tracking client of a follower, and a writer on the leader."""
     leader, follower = cluster.leader(), cluster.followers()[0]
-
-    async def connect():
-        async with connected(leader, "FLUSHALL") as writer, connected(follower) as client:
-            assert await replies_to(client, "DBSIZE", f"CLIENT TRACKING ON {options}") == [0, b"OK"]
-            await scenario(client, writer)
-
-    run(connect)
+    with connected(leader, "FLUSHALL") as writer, connected(follower) as client:
+        assert client.replies("DBSIZE", f"CLIENT TRACKING ON {options}") == [0, b"OK"]
+        scenario(client, writer)
 
 
 READS = {
@@ -73,37 +69,37 @@ READS = {
 """The options and the commands with which clients fill their caches."""
 
 
-async def load(client, kind, key):
-    reply = (await replies_to(client, *(command.format(key) for command in READS[kind][1])))[-1]
+def load(client, kind, key):
+    reply = client.replies(*(command.format(key) for command in READS[kind][1]))[-1]
     client.values[key] = reply[-1] if isinstance(reply, list) else reply
     return client.values[key]
 
 
 @pytest.mark.parametrize("kind", READS)
 def test_only_a_write_after_the_read_invalidates(cluster, kind):
-    async def scenario(client, writer):
+    def scenario(client, writer):
         keys = [f"key-{number}" for number in range(50)]
         for key in keys:
-            await replies_to(writer, f"SET {key} old")
-            assert await load(client, kind, key) == b"old"
-        assert await client.catch_up() == []
-        await replies_to(writer, *(f"SET {key} new" for key in keys))
-        assert await client.catch_up() == keys
+            writer.replies(f"SET {key} old")
+            assert load(client, kind, key) == b"old"
+        assert client.catch_up() == []
+        writer.replies(*(f"SET {key} new" for key in keys))
+        assert client.catch_up() == keys
 
     on_follower(cluster, READS[kind][0], scenario)
 
 
 @pytest.mark.parametrize("kind", READS)
 def test_a_concurrent_write_leaves_no_stale_value(cluster, kind):
-    async def scenario(client, writer):
+    def scenario(client, writer):
         rng = random.Random(kind)
         for number in range(1, 50):
-            loading = asyncio.create_task(load(client, kind, "n"))
-            if rng.random() < 0.5:
-                await asyncio.sleep(0)
-            assert await replies_to(writer, "INCR n") == [number]
-            value = await loading
-            await client.catch_up()
+            writing = threading.Timer(rng.random() / 1000, writer.send, ["INCR n"])
+            writing.start()
+            time.sleep(rng.random() / 1000)
+            value = load(client, kind, "n")
+            assert writer.answer() == number
+            client.catch_up()
             assert client.values == ({"n": value} if value == b"%d" % number else {})
 
     on_follower(cluster, READS[kind][0], scenario)
@@ -117,26 +113,26 @@ OWN_WRITES = [
 
 @pytest.mark.parametrize("options", ["", "NOLOOP", "BCAST", "BCAST NOLOOP"])
 def test_an_own_write_invalidates_with_its_reply_unless_noloop(cluster, options):
-    async def scenario(client, writer):
+    def scenario(client, writer):
         for commands in OWN_WRITES:
             for each in (["EXISTS k"], commands, ["PING"]):
-                await replies_to(client, *each)
+                client.replies(*each)
             keys, client.invalidated = set(client.invalidated), []
             assert keys == (set() if "NOLOOP" in options else {"k"}), commands
-            assert await client.catch_up() == []
-        await replies_to(writer, "SET k other")
-        assert await client.catch_up() == ["k"] * bool(options)
+            assert client.catch_up() == []
+        writer.replies("SET k other")
+        assert client.catch_up() == ["k"] * bool(options)
 
     on_follower(cluster, options, scenario)
 
 
 def test_a_stale_read_is_invalidated_when_the_node_catches_up(cluster):
-    async def scenario(client, writer):
-        assert await replies_to(client, "READONLY") == [b"OK"]
+    def scenario(client, writer):
+        assert client.replies("READONLY") == [b"OK"]
         for number in range(30):
-            await replies_to(writer, f"SET k {number}")
-            value = await load(client, "lettuce", "k")
-            await client.catch_up()
+            writer.replies(f"SET k {number}")
+            value = load(client, "lettuce", "k")
+            client.catch_up()
             assert client.values == ({"k": value} if value == b"%d" % number else {})
 
     on_follower(cluster, "", scenario)
@@ -144,15 +140,15 @@ def test_a_stale_read_is_invalidated_when_the_node_catches_up(cluster):
 
 @pytest.mark.parametrize("count", [100, 26_000])
 def test_a_flush_of_any_size_invalidates_by_name(cluster, count):
-    async def scenario(client, writer):
-        await replies_to(writer, "MSET " + " ".join(f"{number} 1" for number in range(count)))
-        assert await load(client, "lettuce", "7") == b"1"
-        async with connected(cluster.followers()[0], "CLIENT TRACKING ON BCAST") as everything:
-            assert await replies_to(writer, "FLUSHALL odd", "FLUSHALL", "DBSIZE") == ["ERR", b"OK", 0]
-            while await Conversation.answer(everything) != [b"invalidate", None]:
+    def scenario(client, writer):
+        writer.replies("MSET " + " ".join(f"{number} 1" for number in range(count)))
+        assert load(client, "lettuce", "7") == b"1"
+        with connected(cluster.followers()[0], "CLIENT TRACKING ON BCAST") as everything:
+            assert writer.replies("FLUSHALL odd", "FLUSHALL", "DBSIZE") == ["ERR", b"OK", 0]
+            while Client.answer(everything) != [b"invalidate", None]:
                 continue
         while client.values:
-            await client.catch_up()
+            client.catch_up()
 
     on_follower(cluster, "", scenario)
 
@@ -190,17 +186,17 @@ def test_a_snapshot_invalidates_each_key(tmp_path):
                 eventually(lambda: not any(path.exists() for path in needed), within_s=60, what="compacted logs")
             eventually(lambda: metric(own, "snapshots_installed_total"), within_s=60, what="a snapshot")
 
-        async def scenario():
-            async with connected(own, "CLIENT TRACKING ON") as client:
-                await load(client, "lettuce", "k")
-                await asyncio.to_thread(miss_changes)
+        def scenario():
+            with connected(own, "CLIENT TRACKING ON") as client:
+                load(client, "lettuce", "k")
+                miss_changes()
                 while client.values:
-                    await client.catch_up()
-                await load(client, "lettuce", "k")
-                await replies_to(client, "DEL k")
-                assert await client.catch_up() == ["k"]
+                    client.catch_up()
+                load(client, "lettuce", "k")
+                client.replies("DEL k")
+                assert client.catch_up() == ["k"]
 
-        run(scenario)
+        scenario()
 
 
 @pytest.mark.long
@@ -213,20 +209,20 @@ def test_a_cache_works_beside_a_release_without_footprints(tmp_path):
         new.start()
         features.wait_for_version(new, 9)
 
-        async def scenario():
-            async with connected(old, "CLIENT TRACKING ON") as writer, connected(new, "CLIENT TRACKING ON") as client:
-                await load(client, "after a write", "k")
-                await replies_to(writer, "INCR k")
-                assert await client.catch_up() == ["k"]
-                await writer.catch_up()
-                await load(writer, "lettuce", "k")
-                assert await replies_to(client, "FLUSHALL") == [b"OK"]
-                assert await writer.catch_up() == ["k"]
-                assert await replies_to(writer, "DBSIZE") == [0]
+        def scenario():
+            with connected(old, "CLIENT TRACKING ON") as writer, connected(new, "CLIENT TRACKING ON") as client:
+                load(client, "after a write", "k")
+                writer.replies("INCR k")
+                assert client.catch_up() == ["k"]
+                writer.catch_up()
+                load(writer, "lettuce", "k")
+                assert client.replies("FLUSHALL") == [b"OK"]
+                assert writer.catch_up() == ["k"]
+                assert writer.replies("DBSIZE") == [0]
 
         for leader in (old, new):
             transfer_leadership(cluster, leader)
-            run(scenario)
+            scenario()
 
 
 @pytest.mark.long

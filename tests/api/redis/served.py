@@ -1,119 +1,131 @@
-"""A Redis port on an in-process node, and its clients."""
+"""The Redis port of a real node in this process, and the clients that a test has connected to it."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import AbstractContextManager, closing, contextmanager
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
-import hiredis
-import uvloop
+from argon2 import PasswordHasher
 
-from fastkv.api.redis.server import RedisServer
-from fastkv.config import Limits, NodeConfig
-from fastkv.net.tls import NodeTls
-from fastkv.service.node_service import NodeService
-from fastkv.version import PROTOCOL_VERSION
-from tests.api.http.node_harness import DrivenNode
+from fastkv._core.codes import Status
+from fastkv.api.redis.session import Session
+from fastkv.chaos.polling import PATIENCE_S, until
+from fastkv.chaos.ports import free_ports
+from tests.api.redis.client import OK, Client
+from tests.framework.in_process import InProcessNode, running_node
 
-PATIENCE_S = 60
-
-
-class Conversation:
-    """A client that sends exactly what a test wants sent."""
-
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.writer = writer
-        self.reader = reader
-        self._parser = hiredis.Reader()
-
-    def send(self, *commands: str | bytes) -> None:
-        """Bytes as they are; a text is a command with its arguments."""
-        self.writer.write(b"".join(
-            each if isinstance(each, bytes) else hiredis.pack_command(tuple(each.split())) for each in commands
-        ))  # fmt: skip
-
-    async def answer(self) -> object:
-        """The next answer; None is Redis' nil. EOFError where the connection ends before."""
-        while (answer := self._parser.gets()) is False:
-            data = await self.reader.read(1 << 16)
-            if not data:
-                raise EOFError
-            self._parser.feed(data)
-        return answer
-
-    async def answers(self, count: int) -> list[object]:
-        return [await self.answer() for _ in range(count)]
-
-    async def ended(self) -> bool:
-        """Whether the server closes without another word."""
-        try:
-            return await self.reader.read(1) == b""
-        except ConnectionError:
-            return True
+PASSWORD = "geheim:ü"
+CHEAP_HASH = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(PASSWORD)
 
 
 class Served:
-    """A Redis port over a node of its own."""
+    """A running node. Change its objects only through `node.call`."""
 
-    def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION, **server) -> None:
-        loop = asyncio.get_running_loop()
-        self.bench = DrivenNode(loop, protocol_version=version, client_reply_bytes=4 * limits.output_bytes)
-        self.bench.begin()
-        self.config = replace(NodeConfig(), limits=limits, server=replace(NodeConfig().server, **server))
-        self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
-        self.server = RedisServer(self.config, self.bench.node, self.service, encryption=tls)
+    def __init__(self, node: InProcessNode) -> None:
+        self.node, self.port = node, node.runtime.config.server.redis_port or node.raft_port
+        self.service, self.server, self.machine = node.runtime.service, node.runtime.redis, node.runtime.machine
+        self._clients: list[Client] = []
 
-    @property
-    def port(self) -> int:
-        assert self.server._listeners
-        return int(self.server._listeners[0].sockets[0].getsockname()[1])
+    def connect(self, *commands: str, port: int = 0) -> Client:
+        """Open a connection, and execute commands that must succeed."""
+        self._clients.append(client := Client(port or self.port))
+        output = client.output(*commands) if commands else b""
+        assert b"\n-" not in b"\n" + output, output
+        return client
 
-    async def connect(self) -> Conversation:
-        return Conversation(*await asyncio.open_connection("127.0.0.1", self.port))
+    def login(self, user: str = "alice", *commands: str) -> Client:
+        return self.connect(f"auth {user} {PASSWORD}", *commands)
+
+    def concurrently(self, pipelines: list[list[str]], after: str = "ping") -> list[list[Any]]:
+        """Let each pipeline arrive on a connection of its own in the same iteration, and return their replies."""
+        clients = {self.connect(after): commands for commands in pipelines}
+        with self.node.paused():
+            for client, commands in clients.items():
+                client.send(*commands)
+        return [client.answers(len(commands)) for client, commands in clients.items()]
+
+    def change_users(self, **change: Any) -> None:
+        """Set a user, a role or a token. A password must be hashed."""
+        done: Future[tuple[int, object]] = Future()
+        request = {"do": "rules", **change}
+        self.node.call(lambda: self.node.runtime.node.admin(request, lambda *reply: done.set_result(reply)))
+        assert done.result(PATIENCE_S)[0] == Status.OK, done.result()
+
+    def bob(self, **role: Any) -> Client:
+        """Give the user `bob` only this role, which is named `web`, and connect as him."""
+        self.change_users(set="role", name="web", **{"read": [], "write": [], "rights": [], **role})
+        self.change_users(set="user", name="bob", roles=["web"], password=CHEAP_HASH)
+        return self.login("bob")
+
+    def session(self, client: Client) -> Session:
+        """Return the node's side of a connection."""
+        sessions = self.server.connections.values()
+        return self.node.wait(until(lambda: next((each for each in sessions if each.peer == client.address), None)))
+
+    @contextmanager
+    def _iterations_through(self, wrapper: Callable[[Callable[[], None]], object]) -> Iterator[None]:
+        scheduler, loop = self.node.runtime._scheduler, self.node.loop
+        scheduler._loop = SimpleNamespace(time=loop.time, call_soon=partial(loop.call_soon, wrapper))
+        try:
+            self.node.call(lambda: None)    # after any iteration that is scheduled already
+            yield
+        finally:
+            self.node.call(lambda: setattr(scheduler, "_loop", loop))
+            self.node.call(lambda: None)
+
+    @contextmanager
+    def stalled(self) -> Iterator[None]:
+        """Let the connections receive commands, but leave their batches open."""
+        skipped: list[Callable[[], None]] = []
+        with self._iterations_through(skipped.append):
+            yield
+        for iterate in skipped:
+            self.node.call(iterate)
+
+    def submit(self, client: Client, *commands: str) -> None:
+        """Send commands that cannot finish yet, and wait until they have started."""
+        connection = self.session(client).connection
+        client.send(*commands)
+        self.node.until(lambda: connection.is_busy)
+
+    def failing_reads(self, status: Status = Status.NO_LEADER) -> AbstractContextManager[None]:
+        """Fail every read that needs a read round, as without a majority."""
+
+        def fail_first(iterate: Callable[[], None]) -> None:
+            if (batch := self.node.runtime.node.ingress.take_reads()) is not None:
+                batch.fail(status)
+            iterate()
+
+        return self._iterations_through(fail_first)
+
+    def reset(self) -> Served:
+        """Remove the connections, the data and the statistics of an earlier test."""
+        self.close()
+        self.node.until(lambda: not self.server.connections)
+        admin = self.login() if self.service.auth_required else self.connect()
+        commands = "client unpause", "flushall", "function flush", "acl log reset", "config resetstat", "quit"
+        assert set(admin.replies(*commands)) == {OK}
+        self.node.until(lambda: not self.server.connections)
+        return self
+
+    def close(self) -> None:
+        """Close the clients."""
+        while self._clients:
+            self._clients.pop().close()
 
 
-@asynccontextmanager
-async def serving(
-    limits: Limits | None = None, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION, **server
-) -> AsyncIterator[Served]:
-    served = Served(limits or Limits(), tls, version, **server)
-    await served.server.start("127.0.0.1", 0)
-    try:
+@contextmanager
+def serving(directory: Path, version: int | None = None, **sections: Any) -> Iterator[Served]:
+    """Run a node with these settings, and at most this protocol version. With `auth`, `alice` is its administrator."""
+    sections["server"] = {"redis_port": free_ports(1)[0], **sections.get("server", {})}
+    if version is not None:
+        sections["cluster"] = {"protocol_version": version}
+    with running_node(directory, **sections) as node, closing(Served(node)) as served:
+        if "auth" in sections:
+            served.change_users(set="user", name="alice", roles=["admin"], password=CHEAP_HASH)
         yield served
-    finally:
-        for connection in list(served.server.connections):
-            connection.abort()      # `close` would wait for clients that do not read
-        await served.server.close()
-
-
-def run(scenario: Callable[[], Awaitable[None]]) -> None:
-    async def bounded() -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            await scenario()
-
-    uvloop.run(bounded())
-
-
-async def until_blocked(client: Conversation, count: int) -> None:
-    while b"blocked_clients:%d\r" % count not in (await replies_to(client, "INFO clients"))[0]:  # noqa: ASYNC110
-        await asyncio.sleep(0.001)
-
-
-async def run_loop() -> None:
-    """Turns of the loop, in which what was sent is received."""
-    for _ in range(100):
-        await asyncio.sleep(0)
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110 -- there is no event to wait for
-        await asyncio.sleep(0.005)
-
-
-async def replies_to(client: Conversation, *commands: str | bytes) -> list[object]:
-    """The answers; of an error only its code."""
-    client.send(*commands)
-    answers = await client.answers(len(commands))
-    return [str(each).split()[0] if isinstance(each, Exception) else each for each in answers]

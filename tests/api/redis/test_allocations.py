@@ -6,10 +6,9 @@ import ctypes
 import subprocess
 import sysconfig
 
-import hiredis
 import pytest
 
-from tests.api.redis.served import run, serving
+from tests.api.redis.client import pack
 
 COUNTER = """
 #include <Python.h>
@@ -41,23 +40,22 @@ def counter(tmp_path_factory):
 
 
 @pytest.mark.parametrize("unit", [*FREQUENT, "LCS k k"])
-def test_allocations_grow_with_the_batches_and_pages_but_not_with_the_commands(counter, unit):
-    async def allocations(client, unit, numbers):
+def test_allocations_grow_with_the_batches_and_pages_but_not_with_the_commands(served, counter, unit):
+    def allocations(client, unit, numbers):
         commands = [*(command for n in numbers for command in unit.format(n=n).split("|")), "ECHO end"]
-        data = b"".join(hiredis.pack_command(tuple(command.split())) for command in commands)
+        data = b"".join(map(pack, commands))
         counter.start()
         try:
             client.send(data)
-            assert b"\n-" not in await client.reader.readuntil(b"end\r\n")
+            output = b""
+            while not output.endswith(b"end\r\n"):     # decoding it would allocate
+                output += client.input.read1(1 << 20) or pytest.fail("the connection has ended")
+            assert b"\n-" not in output
         finally:
             count = counter.stop()
         return count
 
-    async def scenario():
-        async with serving() as served:
-            client = await served.connect()
-            await allocations(client, SETUP, range(1100))
-            _, few, many = [await allocations(client, unit, range(*ends)) for ends in ((0, 10), (10, 20), (20, 1030))]
-            assert (many - few < 700) == (unit in FREQUENT), many - few
-
-    run(scenario)
+    client = served.connect()
+    allocations(client, SETUP, range(1100))
+    _, few, many = [allocations(client, unit, range(*ends)) for ends in ((0, 10), (10, 20), (20, 1030))]
+    assert (many - few < 700) == (unit in FREQUENT), many - few

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
-from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.replies import encode
-from tests.api.redis.served import Conversation, Served, replies_to, run, run_loop, serving, until, until_blocked
+from tests.api.redis.client import OK, Client
+from tests.api.redis.served import Served
 
 LONG = "client pause 600000"
 
 
-async def held(served: Served, count: int) -> None:
-    await until(lambda: sum(each._held is not None for each in served.server.connections.values()) == count)
+def held(served: Served, count: int) -> None:
+    served.node.until(lambda: sum(each._held is not None for each in served.server.connections.values()) == count)
 
 
-async def connect(served: Served, count: int) -> list[Conversation]:
-    clients = [await served.connect() for _ in range(count)]
-    for client in clients:
-        assert await replies_to(client, "get warm") == [None]
-    return clients
+def connect(served: Served, count: int) -> list[Client]:
+    return [served.connect("get warm") for _ in range(count)]
 
 
 @pytest.mark.parametrize(
@@ -38,160 +33,113 @@ async def connect(served: Served, count: int) -> list[Conversation]:
         (["flushall"], [b"OK"]),
     ],
 )
-def test_write_mode_holds_writes_and_serves_reads(commands: list[str], replies: list[object]) -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            admin, writer = await connect(served, 2)
-            assert await replies_to(admin, f"{LONG} write") == [b"OK"]
-            writer.send(*commands)
-            await held(served, 1)
-            info, clients = await replies_to(admin, "info clients", "client list")
-            assert b"blocked_clients:1" in info.split()
-            assert {b"flags=b", b"flags=xb"} & set(clients.split())
-            reads = await replies_to(admin, "get k", "multi", "exists k", "exec", "eval_ro return(2) 0")
-            assert reads == [None, b"OK", b"QUEUED", [0], 2]
-            assert await replies_to(admin, "client unpause") == [b"OK"]
-            assert await writer.answers(len(replies)) == replies
-            assert all(session.fast_path_allowed for session in served.server.connections.values())
-
-    run(scenario)
+def test_write_mode_holds_writes_and_serves_reads(served, commands, replies):
+    admin, writer = connect(served, 2)
+    assert admin.replies(f"{LONG} write") == [b"OK"]
+    writer.send(*commands)
+    held(served, 1)
+    info, clients = admin.replies("info clients", "client list")
+    assert b"blocked_clients:1" in info.split()
+    assert {b"flags=b", b"flags=xb"} & set(clients.split())
+    reads = admin.replies("get k", "multi", "exists k", "exec", "eval_ro return(2) 0")
+    assert reads == [None, b"OK", b"QUEUED", [0], 2]
+    assert admin.replies("client unpause") == [b"OK"]
+    assert writer.answers(len(replies)) == replies
+    assert all(session.fast_path_allowed for session in served.server.connections.values())
 
 
-def test_write_mode_serves_scripts_that_declare_no_writes() -> None:
+def test_write_mode_serves_scripts_that_declare_no_writes(served):
     script = b"#!lua flags=no-writes\nreturn 1"
     library = b"""#!lua name=library
         redis.register_function{function_name='reads', callback=function() return 2 end, flags={'no-writes'}}
         redis.register_function('writes', function() return redis.call('incr', 'k') end)"""
-
-    async def scenario() -> None:
-        async with serving() as served:
-            client, writer = await connect(served, 2)
-            loads = encode([b"script", b"load", script], 2), encode([b"function", b"load", library], 2)
-            sha, *_ = await replies_to(client, *loads, f"{LONG} write")
-            writer.send("fcall writes 0")
-            await held(served, 1)
-            reads = encode([b"eval", script, b"0"], 2), "fcall reads 0", "function list libraryname none", "get k"
-            assert await replies_to(client, *reads) == [1, 2, [], None]
-            assert (await replies_to(client, "multi", f"evalsha {sha.decode()} 0", "exec", "client unpause"))[2] == [1]
-            assert await writer.answer() == 1
-
-    run(scenario)
+    client, writer = connect(served, 2)
+    loads = encode([b"script", b"load", script], 2), encode([b"function", b"load", library], 2)
+    sha, *_ = client.replies(*loads, f"{LONG} write")
+    writer.send("fcall writes 0")
+    held(served, 1)
+    reads = encode([b"eval", script, b"0"], 2), "fcall reads 0", "function list libraryname none", "get k"
+    assert client.replies(*reads) == [1, 2, [], None]
+    assert client.replies("multi", f"evalsha {sha.decode()} 0", "exec", "client unpause")[2] == [1]
+    assert writer.answer() == 1
 
 
-def test_all_mode_holds_reads_and_is_not_weakened_by_a_later_pause() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            assert await replies_to(await served.connect(), LONG, "client pause 1 write") == [b"OK", b"OK"]
-            reader, admin = await served.connect(), await served.connect()
-            reader.send("ping")
-            await held(served, 1)
-            assert served.server._clients.pause.left_ms > 1
-            assert await replies_to(admin, "client setname admin", "client unpause") == [b"OK", b"OK"]
-            assert await reader.answer() == b"PONG"
-
-    run(scenario)
+def test_all_mode_holds_reads_and_is_not_weakened_by_a_later_pause(served):
+    assert served.connect().replies(LONG, "client pause 1 write") == [b"OK", b"OK"]
+    reader, admin = served.connect(), served.connect()
+    reader.send("ping")
+    held(served, 1)
+    assert served.node.call(lambda: served.server._clients.pause.left_ms) > 1
+    assert admin.replies("client setname admin", "client unpause") == [b"OK", b"OK"]
+    assert reader.answer() == b"PONG"
 
 
-def test_a_pause_ends_by_itself() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            assert await replies_to(await served.connect(), "client pause 20", "incr k") == [b"OK", 1]
-
-    run(scenario)
+def test_a_pause_ends_by_itself(served):
+    assert served.connect().replies("client pause 20", "incr k") == [b"OK", 1]
 
 
-def test_a_transaction_that_was_begun_before_the_pause_waits() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            admin, writer = await connect(served, 2)
-            await replies_to(writer, "multi", "incr k")
-            await replies_to(admin, f"{LONG} write")
-            writer.send("exec")
-            await held(served, 1)
-            assert await replies_to(admin, "get k", "client unpause") == [None, b"OK"]
-            assert await writer.answer() == [1]
-
-    run(scenario)
+def test_a_transaction_that_was_begun_before_the_pause_waits(served):
+    admin, writer = connect(served, 2)
+    writer.replies("multi", "incr k")
+    admin.replies(f"{LONG} write")
+    writer.send("exec")
+    held(served, 1)
+    assert admin.replies("get k", "client unpause") == [None, b"OK"]
+    assert writer.answer() == [1]
 
 
-def test_a_pause_in_a_transaction_starts_after_it() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            admin, writer = await connect(served, 2)
-            replies = await replies_to(admin, "multi", "incr k", f"{LONG} write", "incr k", "exec")
-            assert replies[-1] == [1, b"OK", 2]
-            writer.send("incr k")
-            await until_blocked(admin, 1)
-            assert await replies_to(admin, "get k", "client unpause") == [b"2", b"OK"]
-            assert await writer.answer() == 3
-
-    run(scenario)
+def test_a_pause_in_a_transaction_starts_after_it(served):
+    admin, writer = connect(served, 2)
+    replies = admin.replies("multi", "incr k", f"{LONG} write", "incr k", "exec")
+    assert replies[-1] == [1, b"OK", 2]
+    writer.send("incr k")
+    admin.until_blocked(1)
+    assert admin.replies("get k", "client unpause") == [b"2", b"OK"]
+    assert writer.answer() == 3
 
 
-def test_a_write_after_a_blocked_pop_in_its_pipeline_waits() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            admin, worker = await connect(served, 2)
-            (worker_id,) = await replies_to(worker, "client id")
-            worker.send("blpop jobs 0", "incr k")
-            await until_blocked(admin, 1)
-            assert await replies_to(admin, f"{LONG} write", f"client unblock {worker_id}") == [b"OK", 1]
-            assert await worker.answer() is None
-            await held(served, 1)
-            assert await replies_to(admin, "get k", "client unpause") == [None, b"OK"]
-            assert await worker.answer() == 1
-
-    run(scenario)
+def test_a_write_after_a_blocked_pop_in_its_pipeline_waits(served):
+    admin, worker = connect(served, 2)
+    (worker_id,) = worker.replies("client id")
+    worker.send("blpop jobs 0", "incr k")
+    admin.until_blocked(1)
+    assert admin.replies(f"{LONG} write", f"client unblock {worker_id}") == [b"OK", 1]
+    assert worker.answer() is None
+    held(served, 1)
+    assert admin.replies("get k", "client unpause") == [None, b"OK"]
+    assert worker.answer() == 1
 
 
-def test_the_reply_waits_for_writes_in_flight() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            admin, writer = await connect(served, 2)
-            _, connection = served.server.connections
-            connection.feed(b"incr k\r\n")
-            served.server._clients.pause.begin(PauseMode.WRITE, 600_000)
-            assert connection.session.may_be_writing
-            await served.server._clients.pause.wait_for_writes()
-            assert not connection.has_requests_in_flight
-            assert (await writer.answer(), await replies_to(admin, "get k")) == (1, [b"1"])
-
-    run(scenario)
+def test_the_reply_waits_for_writes_in_flight(served):
+    admin, writer, observer = connect(served, 3)
+    with served.node.commits_held():
+        served.submit(writer, "incr k")
+        served.submit(admin, f"{LONG} write")
+        assert b"paused_actions:write" in observer("info clients")
+        assert served.session(admin).connection.is_busy
+    assert (admin.answer(), admin("get k"), writer.answer()) == (OK, b"1", 1)
 
 
-def test_the_command_of_a_client_that_gives_up_is_not_executed() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            admin, writer = await connect(served, 2)
-            await replies_to(admin, f"{LONG} write")
-            writer.send("incr k")
-            await held(served, 1)
-            writer.writer.close()
-            await until(lambda: len(served.server.connections) == 1)
-            await replies_to(admin, "client unpause")
-            await run_loop()
-            assert await replies_to(admin, "get k") == [None]
-
-    run(scenario)
+def test_the_command_of_a_client_that_gives_up_is_not_executed(served):
+    admin, writer = connect(served, 2)
+    admin.replies(f"{LONG} write")
+    writer.send("incr k")
+    held(served, 1)
+    writer.close()
+    served.node.until(lambda: len(served.server.connections) == 1)
+    admin.replies("client unpause")
+    assert admin.replies("get k") == [None]
 
 
-def test_a_shutdown_refuses_the_held_commands() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            (client,) = await connect(served, 1)
-            await replies_to(client, LONG)
-            client.send("incr k", "incr k")
-            await held(served, 1)
-            closing = asyncio.create_task(served.server.close())
-            assert [str(error).split()[0] for error in await client.answers(2)] == ["NOTDONE"] * 2
-            await closing
-
-    run(scenario)
+def test_a_shutdown_refuses_the_held_commands(serve):
+    served = serve()
+    client = served.connect(LONG)
+    client.send("incr k", "incr k")
+    held(served, 1)
+    assert served.node.stop() == 0
+    assert [str(error).split()[0] for error in client.answers(2)] == ["NOTDONE"] * 2
 
 
-def test_it_is_refused_while_older_nodes_would_ignore_it() -> None:
-    async def scenario() -> None:
-        async with serving(version=8) as served:
-            assert await replies_to(await served.connect(), LONG, "incr k") == ["ERR", 1]
-
-    run(scenario)
+def test_it_is_refused_while_older_nodes_would_ignore_it(share):
+    served = share(version=8)
+    assert served.connect().replies(LONG, "incr k") == ["ERR", 1]

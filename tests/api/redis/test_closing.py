@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-import hiredis
 import pytest
 import redis
 from redis.backoff import NoBackoff
@@ -16,21 +15,20 @@ from redis.retry import Retry
 
 from fastkv._core.frontend import base_connection
 from fastkv._core.redis import redis_connection
-from fastkv.config import Limits
+from fastkv.chaos.polling import PATIENCE_S
 from fastkv.net.ca import CertificateAuthority
-from fastkv.net.tls import NodeTls
-from tests.api.redis.served import PATIENCE_S, run, serving, until
-from tests.net.echo import certificates, client_context
+from tests.api.redis.client import pack
+from tests.net.echo import client_context
 
 MIB = 1 << 20
-PATIENT = Limits(request_timeout_ms=2000 * PATIENCE_S)
+PATIENT = {"request_timeout_ms": 2000 * int(PATIENCE_S)}
 """With these limits, a shutdown that waits for its timeout fails the test."""
 
 
 class Security(NamedTuple):
-    """The TLS settings of both sides, or None for plaintext."""
+    """The TLS settings of both sides."""
 
-    server: NodeTls | None = None
+    server: dict[str, str]
     client: ssl.SSLContext | None = None
 
     def connect(self, port: int) -> socket.socket:
@@ -41,7 +39,7 @@ class Security(NamedTuple):
         client.connect(("127.0.0.1", port))
         if self.client is not None:
             client = self.client.wrap_socket(client, server_hostname="127.0.0.1")
-        client.sendall(hiredis.pack_command(("SET", "k", bytes(MIB))))
+        client.sendall(pack(("SET", "k", bytes(MIB))))
         assert client.recv(5) == b"+OK\r\n"
         return client
 
@@ -49,15 +47,21 @@ class Security(NamedTuple):
 @pytest.fixture(params=["plaintext", "TLS"])
 def security(request: pytest.FixtureRequest, tmp_path: Path) -> Security:
     if request.param == "plaintext":
-        return Security()
+        return Security({})
     authority = CertificateAuthority.create(tmp_path, "an authority", days=2)
     authority.node("fastkv", "node-1", [], days=1)
-    own = certificates(tmp_path)
-    return Security(NodeTls(own, own, False, "fastkv"), client_context(tmp_path))
+    files = {"cert": "node-1.crt", "key": "node-1.key", "ca": "ca.crt"}
+    return Security({setting: str(tmp_path / name) for setting, name in files.items()}, client_context(tmp_path))
+
+
+@pytest.fixture
+def pool():
+    with ThreadPoolExecutor(1) as executor:
+        yield executor
 
 
 def mget(count: int) -> bytes:
-    return hiredis.pack_command(("MGET", *["k"] * count))
+    return pack(("MGET", *["k"] * count))
 
 
 def receive(client: socket.socket, nbytes: int) -> bytes:
@@ -69,60 +73,47 @@ def receive(client: socket.socket, nbytes: int) -> bytes:
         return bytes(data)
 
 
-def test_a_client_that_never_reads_one_long_reply_is_disconnected(
-    monkeypatch: pytest.MonkeyPatch, security: Security
-) -> None:
+def test_a_client_that_never_reads_one_long_reply_is_disconnected(serve, monkeypatch, security):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.02)
     monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 0.2)
 
-    async def scenario() -> None:
-        async with serving(tls=security.server) as served:
-            with await asyncio.to_thread(security.connect, served.port) as client:
-                client.sendall(mget(24))
-                await until(lambda: not served.server.connections)
-
-    run(scenario)
+    served = serve(tls=security.server)
+    with security.connect(served.port) as client:
+        client.sendall(mget(24))
+        served.node.until(lambda: not served.server.connections)
 
 
-def test_a_slow_reader_stays_connected(monkeypatch: pytest.MonkeyPatch, security: Security) -> None:
+def test_a_slow_reader_stays_connected(serve, monkeypatch, security):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 1000)     # the test runs the checks itself
     monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 3000)
 
-    async def scenario() -> None:
-        async with serving(Limits(output_bytes=MIB), security.server) as served:
-            with await asyncio.to_thread(security.connect, served.port) as client:
-                (connection,) = served.server.connections
-                client.sendall(mget(40) + mget(2))
-                for _ in range(10):
-                    assert len(await asyncio.to_thread(receive, client, 3 * MIB)) == 3 * MIB
-                    connection._check_output()
-
-    run(scenario)
+    served = serve(limits={"output_bytes": MIB}, tls=security.server)
+    with security.connect(served.port) as client:
+        (connection,) = served.server.connections
+        client.sendall(mget(40) + mget(2))
+        for _ in range(10):
+            assert len(receive(client, 3 * MIB)) == 3 * MIB
+            served.node.call(connection._check_output)
 
 
-def test_a_shutdown_answers_a_pipeline_that_is_still_being_sent(
-    monkeypatch: pytest.MonkeyPatch, security: Security
-) -> None:
+def test_a_shutdown_answers_a_pipeline_that_is_still_being_sent(serve, pool, monkeypatch, security):
     monkeypatch.setattr(redis_connection, "QUIET_S", 1.0, raising=False)
     part = b"PING\r\n" * 2000
 
-    async def scenario() -> None:
-        async with serving(PATIENT, security.server) as served:
-            with await asyncio.to_thread(security.connect, served.port) as client:
-                client.sendall(part)
-                assert await asyncio.to_thread(receive, client, 14_000) == b"+PONG\r\n" * 2000
-                served.server.stop_reading()        # the backlog is empty at this moment
-                closing = asyncio.create_task(served.server.close())
-                for _ in range(5):
-                    await asyncio.to_thread(client.sendall, part)
-                replies = await asyncio.to_thread(receive, client, MIB)
-                assert replies.count(b"-NOTDONE the node is shutting down") == 10_000
-                await closing
-
-    run(scenario)
+    served = serve(limits=PATIENT, tls=security.server)
+    with security.connect(served.port) as client:
+        client.sendall(part)
+        assert receive(client, 14_000) == b"+PONG\r\n" * 2000
+        served.node.call(served.server.stop_reading)      # the backlog is empty at this moment
+        closing = pool.submit(served.node.stop)
+        for _ in range(5):
+            client.sendall(part)
+        replies = receive(client, MIB)
+        assert replies.count(b"-NOTDONE the node is shutting down") == 10_000
+        assert closing.result() == 0
 
 
-def test_a_shutdown_does_not_make_redis_py_resend_a_pipeline(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shutdown_does_not_make_redis_py_resend_a_pipeline(serve, pool, monkeypatch):
     monkeypatch.setattr(redis_connection, "QUIET_S", 1.0, raising=False)
 
     def ask(port: int) -> list[object]:
@@ -132,42 +123,33 @@ def test_a_shutdown_does_not_make_redis_py_resend_a_pipeline(monkeypatch: pytest
                 pipeline.get("k" * 200)
             return pipeline.execute(raise_on_error=False)
 
-    async def scenario() -> None:
-        async with serving(PATIENT) as served:
-            before = served.bench.machine.revision
-            asking = asyncio.create_task(asyncio.to_thread(ask, served.port))
-            await until(lambda: served.bench.machine.revision > before)
-            await served.server.close()
-            replies = await asking
-            assert (replies[0], len(replies)) == (1, 50_001)
-
-    run(scenario)
+    served = serve(limits=PATIENT)
+    before = served.machine.revision
+    asking = pool.submit(ask, served.port)
+    served.node.until(lambda: served.machine.revision > before)
+    assert served.node.stop() == 0
+    replies = asking.result()
+    assert (replies[0], len(replies)) == (1, 50_001)
 
 
-def test_a_shutdown_waits_for_unsent_replies_but_not_for_idle_clients(security: Security) -> None:
-    async def scenario() -> None:
-        async with serving(PATIENT, security.server) as served:
-            with (
-                await asyncio.to_thread(security.connect, served.port),
-                await asyncio.to_thread(security.connect, served.port) as client,
-            ):
-                client.sendall(mget(24))
-                assert await asyncio.to_thread(receive, client, 5) == b"*24\r\n"
-                closing = asyncio.create_task(served.server.close())
-                await asyncio.to_thread(receive, client, MIB)
-                assert not closing.done()
-                assert len(await asyncio.to_thread(receive, client, 30 * MIB)) > 23 * MIB
-                await closing
-
-    run(scenario)
+def test_a_shutdown_waits_for_unsent_replies_but_not_for_idle_clients(serve, pool, security):
+    served = serve(limits=PATIENT, tls=security.server)
+    with (
+        security.connect(served.port),
+        security.connect(served.port) as client,
+    ):
+        client.sendall(mget(24))
+        assert receive(client, 5) == b"*24\r\n"
+        closing = pool.submit(served.node.stop)
+        receive(client, MIB)
+        assert not closing.done()
+        assert len(receive(client, 30 * MIB)) > 23 * MIB
+        assert closing.result() == 0
 
 
-def test_a_shutdown_gives_up_on_a_client_that_does_not_read(security: Security) -> None:
-    async def scenario() -> None:
-        async with serving(Limits(request_timeout_ms=1000), security.server) as served:
-            with await asyncio.to_thread(security.connect, served.port) as client:
-                client.sendall(mget(24))
-                await asyncio.to_thread(receive, client, 5)
-                await served.server.close()
-
-    run(scenario)
+def test_a_shutdown_gives_up_on_a_client_that_does_not_read(serve, security):
+    served = serve(limits={"request_timeout_ms": 1000}, tls=security.server)
+    with security.connect(served.port) as client:
+        client.sendall(mget(24))
+        receive(client, 5)
+        assert served.node.stop() == 0

@@ -9,17 +9,16 @@ import pytest
 from fastkv._core.redis.scan_cursors import MAX_KEYS_BYTES, ScanCursors
 from fastkv.api.redis import limits
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.api.redis.replies import OK, CommandError, encode
-from fastkv.config import Limits
-from tests.api.redis.conftest import LIMITS, Client
-from tests.api.redis.served import replies_to, run, serving, until_blocked
+from fastkv.api.redis.replies import encode
+from tests.api.redis.client import OK, Client, parse
+from tests.api.redis.conftest import LIMITS
 
 MIB = 1 << 20
 MANY = "local s, t = redis.call('get', 'big'), {} for i = 1, 2500 do t[i] = %s end "
 
 
 def is_error(answer: object, text: str) -> bool:
-    return isinstance(answer, CommandError) and text in str(answer)
+    return isinstance(answer, Exception) and text in str(answer)
 
 
 @pytest.mark.parametrize(
@@ -42,12 +41,13 @@ def test_a_short_request_cannot_allocate_gigabytes(conn: Client, commands: list[
     assert conn("SET", "big", b"x" * MIB) == OK
     tracemalloc.start()
     try:
-        *_, answer = [conn(*command) for command in commands]
+        conn.send(*commands)
+        *_, answer = conn.answers(len(commands))
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert is_error(answer, error), str(answer)[:200]
-    assert peak_bytes < LIMITS.request_memory_bytes * 3 // 4
+    assert peak_bytes < LIMITS["request_memory_bytes"] * 3 // 4
     assert conn("DBSIZE") == 1, "nothing was written"
 
 
@@ -63,14 +63,13 @@ def test_a_write_that_cannot_be_stored_aborts_its_transaction(conn: Client, writ
     assert conn("GET n") is None
 
 
-@pytest.mark.parametrize("name", ["QUEUED_COMMAND_BYTES", "QUEUED_ARGUMENT_BYTES"])
-def test_a_transaction_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    monkeypatch.setattr(limits, name, LIMITS.request_memory_bytes // 10)
-    conn("MULTI")
-    replies = [conn("INCR n") for _ in range(11)]
-    assert (replies[0], is_error(replies[-1], "(limits.request_memory_bytes)")) == ("QUEUED", True)
-    assert is_error(conn("EXEC"), "EXECABORT")
-    assert conn("GET n") is None
+@pytest.mark.parametrize("first", ["PING", "CLIENT ID"])
+def test_a_transaction_is_bounded(share, first):
+    conn = share(limits={"request_memory_bytes": 64 * MIB, "value_bytes": MIB, "client_frame_bytes": 4 * MIB}).connect()
+    wide = ("EXISTS", *["k"] * 400_000)
+    assert conn.replies("MULTI", first, "INCR n", wide, wide)[1:] == [b"QUEUED"] * 4
+    assert is_error(conn(*wide), "(limits.request_memory_bytes)")
+    assert conn.replies("EXEC", "GET n") == ["EXECABORT", None]
 
 
 def test_watched_keys_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,15 +83,16 @@ def test_watched_keys_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.parametrize(("command", "length", "fitting"), [("SUBSCRIBE", MIB, 7), ("PSUBSCRIBE", 1984, 128)])
 def test_subscriptions_are_bounded(conn: Client, command: str, length: int, fitting: int) -> None:
     *names, extra = [(b"%d" % number).ljust(length, b"x") for number in range(fitting + 1)]
-    assert len(conn(command, *names)) == fitting
+    assert len(parse(conn.output((command, *names)))) == fitting
     assert is_error(conn(command, extra), "unsubscribe first")
     conn(command.replace("SUB", "UNSUB"), names[0])
-    assert conn(command, extra)[0][2] == fitting
+    assert conn(command, extra)[2] == fitting
 
 
-def test_keys_is_bounded(conn: Client) -> None:
-    conn("MSET", "a" * 3000, 1, "b" * 3000, 2)
-    conn.bench.machine.table.set_limits(conn.service.request_limits._replace(memory_bytes=20_000))
+def test_keys_is_bounded(serve):
+    served = serve()
+    conn = served.connect(f"MSET {'a' * 3000} 1 {'b' * 3000} 2")
+    served.machine.table.set_limits(served.service.request_limits._replace(memory_bytes=20_000))
     assert is_error(conn("KEYS *"), "reply too large")
 
 
@@ -108,19 +108,18 @@ def test_keys_is_bounded(conn: Client) -> None:
 )
 def test_expensive_arguments_are_bounded(conn: Client, command: tuple[str, ...], error: str) -> None:
     assert is_error(conn(*command), error)
-    assert not conn.session.subscription_count
 
 
-def test_a_pattern_that_takes_too_many_steps_is_refused(conn: Client) -> None:
-    conn.another()("SUBSCRIBE", "a" * 4096)
+def test_a_pattern_that_takes_too_many_steps_is_refused(served, conn):
+    served.connect()("SUBSCRIBE", "a" * 4096)
     assert is_error(conn("PUBSUB", "CHANNELS", "*[" + "b" * 10_000 + "]*"), "pattern too costly")
 
 
-def test_a_subscriber_whose_pattern_takes_too_many_steps_is_disconnected(conn: Client, caplog) -> None:
-    conn("HELLO 3"), conn("PSUBSCRIBE", "*" + "a" * 2000 + "b*")
+def test_a_subscriber_whose_pattern_takes_too_many_steps_is_disconnected(served, conn, caplog):
+    subscriber = served.connect(f"PSUBSCRIBE *{'a' * 2000}b*")
     assert conn("PUBLISH", "a" * 2000 + "b", "message") == 1
     assert conn("PUBLISH", "a" * MIB, "message") == 0
-    assert conn.session.connection.closed
+    assert (subscriber.answer()[0], subscriber.ended()) == (b"pmessage", True)
     assert "steps for a channel name of 1,048,576 bytes" in caplog.text
 
 
@@ -132,10 +131,10 @@ def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(conn: Clie
 def test_a_command_in_python_limits_its_arguments_or_handles_them_in_slices(conn: Client) -> None:
     variadic = {name: each for name, each in COMMANDS.items() if each.on_session and each.arity < 0 and not each.group}
     sliced = set(b"unsubscribe punsubscribe sunsubscribe pubsub|numsub pubsub|shardnumsub".split())
-    arguments = [b"id"] * 140_000
     for name in sorted(variadic.keys() - sliced):
+        arguments = [b"id"] * (min(variadic[name].max_arguments, 140_000) + 1)
         assert is_error(conn(*name.split(b"|"), *arguments), f"too many arguments for '{name.decode()}'"), name
-    assert conn("RESET") == "RESET"
+    assert conn("RESET") == b"RESET"
     assert conn("CLIENT", "KILL", *["TYPE", "master"] * 9000) == 0
     assert conn("MULTI") == OK
     assert is_error(conn("INFO", *arguments), "too many arguments")
@@ -152,27 +151,21 @@ def test_the_keys_of_cursors_are_limited_by_size() -> None:
     assert list(cursors.keys) == issued[::2][-MAX_KEYS_BYTES // 4096 :]
 
 
-def test_cached_scripts_have_a_share_of_the_memory_budget() -> None:
-    async def scenario() -> None:
-        async with serving(Limits(memory_bytes=256 * MIB)) as served:
-            for number in range(20):
-                served.service.commands.scripts.add(bytes([number]) * MIB)
-            assert len(served.service.commands.scripts) == 16
-
-    run(scenario)
+def test_cached_scripts_have_a_share_of_the_memory_budget(share):
+    served = share(limits={"memory_bytes": 256 * MIB})
+    for number in range(20):
+        served.service.commands.scripts.add(bytes([number]) * MIB)
+    assert len(served.service.commands.scripts) == 16
 
 
-def test_long_blocked_commands_have_a_share_of_the_memory_budget() -> None:
-    async def scenario() -> None:
-        async with serving(Limits(memory_bytes=256 * MIB)) as served:
-            first, second = await served.connect(), await served.connect()
-            (first_id,) = await replies_to(first, "CLIENT ID")
-            long = encode([b"BLPOP", *(b"%4000d" % number for number in range(500)), b"0"], 2)
-            for _ in range(2):
-                first.send(long)
-                await until_blocked(second, 1)
-                assert await replies_to(second, long) == ["ERR"]
-                assert await replies_to(second, f"CLIENT UNBLOCK {first_id}") == [1]
-                assert await first.answer() is None
-
-    run(scenario)
+def test_long_blocked_commands_have_a_share_of_the_memory_budget(share):
+    served = share(limits={"memory_bytes": 256 * MIB})
+    first, second = served.connect(), served.connect()
+    (first_id,) = first.replies("CLIENT ID")
+    long = encode([b"BLPOP", *(b"%4000d" % number for number in range(500)), b"0"], 2)
+    for _ in range(2):
+        first.send(long)
+        second.until_blocked(1)
+        assert second.replies(long) == ["ERR"]
+        assert second.replies(f"CLIENT UNBLOCK {first_id}") == [1]
+        assert first.answer() is None

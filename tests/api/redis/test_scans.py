@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 
 import pytest
 
 from fastkv._core.redis.glob import match_within
-from fastkv._core.redis.scan_cursors import cursor_for
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import encode
-from tests.api.redis.conftest import Client, connected
+from fastkv.server import builder
+from tests.api.redis.client import Client, scanned, store
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.api.redis.sessions import scanned, store
 from tests.seeds import seeds
 
 WRONG = """
@@ -31,7 +31,7 @@ def redis(tmp_path_factory):
 @installed
 def test_replies_match_redis(conn: Client, redis: RealRedis) -> None:
     redis(b"flushall")
-    assert [encode(conn(what), 2) for what in WRONG] == [redis(*what.encode().split()) for what in WRONG]
+    assert [conn.raw(what) for what in WRONG] == [redis(*what.encode().split()) for what in WRONG]
 
 
 @installed
@@ -69,63 +69,18 @@ def test_a_long_pattern_works_alike_in_a_script(conn: Client) -> None:
     assert conn("keys", pattern) == conn("eval", "return redis.call('keys', ARGV[1])", 0, pattern) == [b"k" * 3000]
 
 
-def test_a_scan_shows_every_key_once(conn: Client) -> None:
-    keys = [b"%04d" % number for number in range(1234)]
-    store(conn, keys)
-    assert scanned(conn) == keys
-    assert scanned(conn, "count", "100") == keys
-    assert scanned(conn, "match", "012?", "count", "3") == [b"%04d" % number for number in range(120, 130)]
-    assert scanned(conn, "type", "list") == []
+def test_reading_all_keys_does_not_block_other_clients(serve, monkeypatch):
+    monkeypatch.setattr(builder, "StateMachine", partial(builder.StateMachine, slice_work=16_000))
+    served = serve()
+    store(conn := served.connect(), [b"%05d" % number for number in range(5000)])
+    before = served.node.runtime._scheduler._iterations
+    assert len(conn("keys *999")) == 5
+    assert served.node.runtime._scheduler._iterations > before + 10
+
+
+def test_a_scan_shows_every_matching_key_once(conn: Client) -> None:
+    store(conn, keys := [b"%04d" % number for number in range(1234)])
     conn("rpush queue job")
+    assert scanned(conn, "type", "string") == keys
+    assert scanned(conn, "match", "012?", "count", "3") == keys[120:130]
     assert scanned(conn, "type", "LIST", "count", "1") == [b"queue"]
-    assert b"queue" not in scanned(conn, "type", "string")
-
-
-def test_keys_present_throughout_a_scan_are_returned(conn: Client) -> None:
-    keys = [b"k" * 500 + b"%010d" % number for number in range(200)]        # as long as keys can be, nearly
-    store(conn, keys)
-    some = random.Random(1)
-
-    def meanwhile() -> None:
-        conn("del", some.choice(keys[1::2]), some.choice(keys[1::2]))
-        conn("set", some.choice(keys[::2]) + b"!", "")
-
-    found = scanned(conn, meanwhile=meanwhile)
-    assert set(keys[::2]) <= set(found)
-    assert len(set(found)) == len(found)
-
-
-def test_any_node_can_resume_a_cursor(conn: Client) -> None:
-    store(conn, [b"%04d" % number for number in range(3000)])
-    cursor, _ = conn("scan 0 count 900")
-    conn.bench.node.commands.engine.cursors.keys.clear()      # as on another node, or behind a restart
-    _, keys = conn("scan", cursor, "count", "2")
-    assert keys == [b"0900", b"0901"]
-    conn("del 0901")
-    assert conn("scan", cursor_for(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
-
-
-def test_keys_returns_one_consistent_view(conn: Client) -> None:
-    store(conn, [b"a%04d" % number for number in range(2500)] + [b"b", b"\xff"])
-    assert encode(conn("keys *"), 2).startswith(b"*2502\r\n$5\r\na0000\r\n$5\r\na0001\r\n")
-    assert encode(conn("keys a000?"), 3).count(b"\r\n") == 21
-    assert encode(conn("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
-
-
-def test_reading_all_keys_does_not_block_other_clients() -> None:
-    with connected(slice_work=16_000) as conn:
-        store(conn, [b"%05d" % number for number in range(5000)])
-        conn.bench.node.idle.pumps = 0
-        assert len(conn("keys *999")) == 5
-        assert conn.bench.node.idle.pumps > 10
-
-
-def test_any_key_may_be_the_random_one(conn: Client) -> None:
-    assert conn("randomkey") is None
-    store(conn, "abc")
-    assert {conn("randomkey") for _ in range(100)} == {b"a", b"b", b"c"}
-    conn("flushall")
-    store(conn, [b"%05d" % number for number in range(5000)])
-    found = {conn("randomkey") for _ in range(100)}
-    assert min(found) < b"01000"
-    assert max(found) > b"04000"

@@ -8,7 +8,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv.service.diagnostics.key_usage import group_of
 from fastkv.service.principal import Caller
-from tests.api.redis.conftest import connected
+from tests.framework.in_process import running_node
 
 
 @pytest.mark.parametrize(
@@ -27,6 +27,13 @@ def test_a_key_belongs_to_its_next_prefix(key, prefix, group):
     assert group_of(key, prefix) == group
 
 
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_node(tmp_path_factory.mktemp("node")) as node:
+        node.put("web:1", "v"), node.put("xsecret", "v")
+        yield node
+
+
 @pytest.mark.parametrize(
     ("fields", "status"),
     [
@@ -39,12 +46,10 @@ def test_a_key_belongs_to_its_next_prefix(key, prefix, group):
         ({"prefix_base64": "?"}, Status.INVALID_REQUEST),
     ],
 )
-def test_a_user_measures_only_readable_keys(fields, status):
+def test_a_user_measures_only_readable_keys(node, fields, status):
     grants, results = Grants("web"), []
     grants.replace([(b"web:", b"web;")], [])
-    with connected() as conn:
-        conn("mset web:1 v xsecret v")
-        execute = conn.service.diagnostics.execute
-        conn.wait(execute(Caller("web", grants), {"do": "usage", **fields}, lambda *result: results.extend(result)))
+    execute = node.runtime.service.diagnostics.execute
+    node.wait(execute(Caller("web", grants), {"do": "usage", **fields}, lambda *result: results.extend(result)))
     assert results[0] == status
     assert "xsecret" not in str(results[1])

@@ -9,32 +9,19 @@ import pytest
 
 from fastkv.api.redis import denial_log
 from fastkv.api.redis.acl_rules import selectors_of
-from fastkv.api.redis.replies import encode
 from fastkv.kv.auth import Role
-from fastkv.service import authentication
-from tests.api.redis.conftest import Client
+from tests.api.redis.client import Client
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.api.redis.served import replies_to, run, serving
-from tests.server.users import HASH, PASSWORD, known_users, made
-
-ROLE = {"set": "role", "name": "web", "read": ["rw:*", "r:*", {"keys": "*", "db": 1}], "write": ["rw:*", "w:*"]}
-USERS = known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"], "password": HASH})
 
 
 @pytest.fixture
-def alice(conn: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
-    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
-    conn.service.authenticator = made(USERS)
-    client = conn.another()
-    client("auth", "alice", PASSWORD)
-    return client
+def alice(secured, bob) -> Client:
+    return secured.login("alice", "hello 3")
 
 
 @pytest.fixture
-def bob(alice: Client) -> Client:
-    client = alice.another()
-    client("auth", "bob", PASSWORD)
-    return client
+def bob(secured) -> Client:
+    return secured.bob(read=["rw:*", "r:*", {"keys": "*", "db": 1}], write=["rw:*", "w:*"])
 
 
 SAME = """
@@ -51,7 +38,7 @@ def top_level(names: list[bytes]) -> set[bytes]:
 @installed
 def test_replies_and_categories_match_redis(conn: Client, tmp_path: Path) -> None:
     with closing(RealRedis(tmp_path)) as redis:
-        assert [encode(conn(each), 2) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
+        assert [conn.raw(each) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
         ours = {name: top_level(conn("acl", "cat", name)) for name in conn("acl cat") if name != b"admin"}
         real = {name: top_level(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
     newer = set(b"hgetdel hgetex hsetex delex delifeq digest msetex xackdel xdelex".split())
@@ -100,7 +87,7 @@ def test_unusual_keys_cannot_be_mistaken_for_other_rules() -> None:
 
 
 def test_a_user_without_the_right_sees_only_their_own_description(bob: Client) -> None:
-    assert bob("acl getuser bob")[b"roles"] == b"web"
+    assert bob("acl getuser bob")[-2:] == [b"roles", b"web"]
     for command in "getuser alice", "getuser nobody", "users", "list", "log", "dryrun bob ping":
         assert str(bob(f"acl {command}")).startswith("NOPERM"), command
 
@@ -108,7 +95,7 @@ def test_a_user_without_the_right_sees_only_their_own_description(bob: Client) -
 def test_the_writing_subcommands_name_the_command_line(alice: Client) -> None:
     for command in "setuser carol on", "deluser bob", "load", "save":
         assert "`fastkv user " in str(alice(f"acl {command}"))
-    assert "DRYRUN user command [argument ...]" in alice("acl help")
+    assert b"DRYRUN user command [argument ...]" in alice("acl help")
 
 
 TEMPLATES = """
@@ -128,14 +115,14 @@ def test_dryrun_agrees_with_running_the_command(alice: Client, bob: Client, db: 
         for command in (template.format(key) for template in (*TEMPLATES, *subscriptions)):
             alice("set", key, 1)
             predicted = alice(f"acl dryrun bob {command}")
-            assert predicted == "OK" or predicted.startswith(b"User bob has no permissions"), command
-            assert (predicted == "OK") != str(bob(command)).startswith("NOPERM"), command
+            assert predicted == b"OK" or predicted.startswith(b"User bob has no permissions"), command
+            assert (predicted == b"OK") != bob.output(command).startswith(b"-NOPERM"), command
 
 
 def test_dryrun_does_not_guess(alice: Client) -> None:
     for command in "sunionstore w:a r:b", "keys *", "eval return 0", "move rw:k 1":
         assert str(alice(f"acl dryrun bob {command}")).startswith("ERR ACL DRYRUN cannot tell"), command
-    assert alice("acl dryrun bob sunionstore rw:a rw:b") == "OK"
+    assert alice("acl dryrun bob sunionstore rw:a rw:b") == b"OK"
     assert alice("acl dryrun bob get w:k") == b"User bob has no permissions to access the 'w:k' key"
 
 
@@ -148,26 +135,17 @@ def test_the_log_has_the_newest_denials_first_and_no_secret(alice: Client, bob: 
         (b"auth", b"***", 1), (b"auth", b"bob", 1),
     ]  # fmt: skip
     assert b"key 'other'" in entries[0][b"object"]
-    assert [each[b"entry-id"] for each in entries] == [2, 4, 3, 1, 0]
+    assert [each[b"entry-id"] - entries[-1][b"entry-id"] for each in entries] == [2, 4, 3, 1, 0]
     assert entries[0][b"timestamp-created"] <= entries[1][b"timestamp-created"] <= entries[0][b"timestamp-last-updated"]
     assert {b"acl_access_denied_key:2", b"acl_access_denied_cmd:1"} < set(alice("info stats").split())
-    assert b"guess" not in encode(entries, 2)
+    assert b"guess" not in alice.raw("acl log")
     for number in range(denial_log.MAX_ENTRIES):
         bob("subscribe", number)
     assert len(alice("acl log 1000")) == denial_log.MAX_ENTRIES
-    assert (alice("acl log reset"), alice("acl log")) == ("OK", [])
+    assert (alice("acl log reset"), alice("acl log")) == (b"OK", [])
 
 
-def test_the_log_covers_the_compiled_path() -> None:
-    async def scenario() -> None:
-        async with serving() as served:
-            served.service.authenticator = made(USERS)
-            client = await served.connect()
-            client.send(encode([b"auth", b"bob", PASSWORD.encode()], 2))
-            assert await client.answer() == b"OK"
-            assert await replies_to(client, "get other", "set other 1", "publish other a") == ["NOPERM"] * 3
-            assert [each.reason for each in served.server._clients.denials.entries] == ["key", "key", "channel"]
-            await replies_to(client, "multi", "get other", "exec", "eval redis.call('get','other') 0")
-            assert [each.context for each in served.server._clients.denials.entries][2:] == ["toplevel", "multi", "lua"]
-
-    run(scenario)
+def test_the_log_names_the_context(alice: Client, bob: Client) -> None:
+    bob.replies("publish other a", "multi", "get other", "exec", "eval redis.call('get','other') 0")
+    entries = [(each[b"reason"], each[b"context"]) for each in alice("acl log")]
+    assert entries == [(b"key", b"lua"), (b"key", b"multi"), (b"channel", b"toplevel")]

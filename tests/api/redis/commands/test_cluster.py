@@ -13,31 +13,34 @@ import pytest
 from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.commands import cluster
 from fastkv.api.redis.master import REPORT_FIELD, Health, Master, Report
-from fastkv.api.redis.replies import encode
 from fastkv.chaos.ports import free_ports
 from fastkv.config import HostPort
 from fastkv.raft import Member, Membership
-from tests.api.redis.conftest import Client
+from tests.api.redis.client import Client
 from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.served import Served
 
 NAMES = ("node-1", "node-2", "node-3")
 
 
 @pytest.fixture
-def client(conn: Client) -> Client:
-    """Connect to the cluster port."""
-    config = conn.service.config
-    conn.service.config = replace(config, server=replace(config.server, redis_cluster_port=9001, raft_port=9000))
-    return conn.another()
+def served(serve) -> Served:
+    return serve(server={"redis_cluster_port": free_ports(1)[0], "redis_cluster_advertise_address": "host-1:9001"})
 
 
 @pytest.fixture
-def view(client: Client, monkeypatch: pytest.MonkeyPatch):
+def client(served) -> Client:
+    """Connect to the cluster port."""
+    return served.connect("hello 3", port=served.service.config.server.redis_cluster_port)
+
+
+@pytest.fixture
+def view(served, monkeypatch):
     """Return a function that sets what node-1 knows of three nodes. Node i has the cluster port 9000 + i.
 
     The `upgraded` nodes name node-3 as the master, and the others run a release that names none.
     """
-    status = client.service.status()
+    status = served.service.status()
     membership = Membership.of(Member(name, f"host-{name[-1]}:7", "") for name in NAMES)
 
     def set_view(leader: str, *, down=(), exhausted=(), without_port=(), upgraded=()) -> None:
@@ -48,8 +51,8 @@ def view(client: Client, monkeypatch: pytest.MonkeyPatch):
             master = Master(status.term + 1, 1, "node-3", HostPort("host-3", 7))
             reports[name][REPORT_FIELD] = Report(Health.SERVING, master, 0).encode()
         changed = replace(status, node_id="node-1", leader=leader, membership=membership, peers=peers, reports=reports)
-        monkeypatch.setattr(client.service, "status", lambda: changed)
-        monkeypatch.setattr(client.service.peers, "is_responsive", lambda name: name not in down)
+        monkeypatch.setattr(served.service, "status", lambda: changed)
+        monkeypatch.setattr(served.service.peers, "is_responsive", lambda name: name not in down)
 
     return set_view
 
@@ -103,15 +106,15 @@ def test_a_change_of_the_cluster_is_refused_with_the_alternative(client: Client)
 
 def test_only_the_cluster_port_reports_cluster_mode(conn: Client, client: Client) -> None:
     for connection, mode, enabled in (conn, b"standalone", 0), (client, b"cluster", 1):
-        assert connection("hello")[b"mode"] == mode
+        assert connection("hello 3")[b"mode"] == mode
         assert {b"redis_mode:%b" % mode, b"cluster_enabled:%d" % enabled} <= set(connection("info").split())
     assert {str(conn(command)) for command in ("cluster slots", "cluster keyslot a", "asking")} == {cluster.DISABLED}
-    assert {"SLOTS", "KEYSLOT key"} <= set(conn("cluster help"))
+    assert {b"SLOTS", b"KEYSLOT key"} <= set(conn("cluster help"))
 
 
 def test_readonly_leaves_reads_linearizable(client: Client) -> None:
-    assert client("readonly") == "OK"
-    assert not client.session.stale
+    assert client("readonly") == b"OK"
+    assert b" flags=N " in client("client info")
 
 
 @installed
@@ -120,8 +123,9 @@ def test_replies_match_a_redis_that_has_all_slots(client: Client, tmp_path: Path
         """Hide what differs between any two servers: IDs, addresses, offsets and epochs."""
         reply = re.sub(rb"[0-9a-f]{40}", b"ID", reply)
         reply = re.sub(rb"\$\d+\r\nID \S+ (myself,master) - \d+ \d+ \d+", rb"\1", reply)
-        return re.sub(rb"\$\d+\r\n(127.0.0.1|localhost)?\r\n(:\d+\r\n)?", b"ADDRESS", reply)
+        return re.sub(rb"\$\d+\r\n(127.0.0.1|host-1)?\r\n(:\d+\r\n)?", b"ADDRESS", reply)
 
+    client("hello 2")
     (bus_port,) = free_ports(1)
     options = ["--cluster-enabled", "yes", "--cluster-port", str(bus_port), "--bind", "127.0.0.1"]
     redis, rng = RealRedis(tmp_path, options=options), random.Random(1)
@@ -136,8 +140,8 @@ def test_replies_match_a_redis_that_has_all_slots(client: Client, tmp_path: Path
             commands += [[b"cluster", b"countkeysinslot", number], [b"cluster", b"getkeysinslot", number, b"1"]]
             commands += [[b"cluster", b"getkeysinslot", b"1", number]]
         for command in [*commands, [b"cluster", b"saveconfig"]]:
-            assert masked(encode(client(*command), 2)) == masked(redis(*command)), command
+            assert masked(client.raw(*command)) == masked(redis(*command)), command
         field_name = re.compile(rb"(\w+):\w+\r\n")
-        assert field_name.findall(encode(client("cluster info"), 2)) == field_name.findall(redis(b"cluster", b"info"))
+        assert field_name.findall(client.raw("cluster info")) == field_name.findall(redis(b"cluster", b"info"))
     finally:
         redis.close()

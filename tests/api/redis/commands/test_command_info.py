@@ -6,7 +6,6 @@ from contextlib import closing
 
 from fastkv.api.redis.commands.key_flags import FLAGS
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.api.redis.replies import encode
 from tests.api.redis.real_redis import RealRedis, installed
 
 WITH_OPTIONS = """
@@ -28,7 +27,7 @@ def test_the_flags_of_keys_match_redis(conn, tmp_path):
         ]
         requests = [f"command getkeysandflags {each}" for each in (*simplest, *WITH_OPTIONS)]
         real = {each: redis(*each.encode().split()) for each in requests}
-    assert {each: encode(conn(each), 2) for each in requests} == real
+    assert {each: conn.raw(each) for each in requests} == real
     assert {name.partition("|")[0].encode() for name in FLAGS} <= COMMANDS.keys()
 
 
@@ -42,4 +41,4 @@ def test_help_names_every_subcommand(conn):
     for command in COMMANDS.values():
         group, _, word = command.name.partition("|")
         if word not in ("", "help", "slaves") and not command.remedy:
-            assert any(line.startswith(word.upper()) for line in conn(group, "help")), command.name
+            assert any(line.startswith(word.upper().encode()) for line in conn(group, "help")), command.name

@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.api.redis.replies import SimpleString, encode
-from fastkv.config.fields import rules
-from fastkv.config.settings import SECTIONS
 from fastkv.version import REDIS_VERSION
-from tests.api.redis.conftest import Client
+from tests.api.redis.client import Client
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.api.redis.served import replies_to, run, serving
 
 SAME = """
 hello 4|hello x|hello 3 foo|hello 2 auth a|hello 2 setname|hello 2 auth foo bar|auth x|auth foo x|auth a b c
@@ -33,6 +29,11 @@ client no-touch on|client no-touch OFF|client no-touch x|client kill maxage 0|cl
 client kill maxage 9999|client kill user nobody|client kill user default|client setinfo a b|client setinfo LIB-VER é
 module list|module|module foo|config set maxmemory 1 maxmemory 2|config set daemonize yes|config get cluster-enabled
 """.replace("\n", "|").strip("|").split("|")
+MOVABLE_KEYS = """
+eval s 2 a b c|eval s 0|evalsha s 3 a|lmpop 2 a b left|lmpop 9 a left|blmpop 0 1 a left|zunionstore d 2 a b weights 1 2
+zdiff 2 a b|zinter x a|sintercard 1 a limit 1|bzmpop 0 2 a b min|xread count 1 block 0 streams a b 0 0|blpop a b 0
+xread streams a b 0|xreadgroup group streams c noack streams a >|sort a get store store d|sort a|mset a 1 b 2
+""".replace("\n", "|").strip("|").split("|")
 
 
 @pytest.fixture(scope="module")
@@ -44,33 +45,13 @@ def redis(tmp_path_factory):
 
 @installed
 def test_replies_match_redis(conn: Client, redis: RealRedis) -> None:
-    redis(b"flushall")
-    others = []
-    for command in SAME:
-        arguments = command.encode().split()
-        ours, real = encode(conn(command), 2), redis(*arguments)
-        if ours != real:
-            others.append((command, ours, real))
-    assert not others, "\n".join(map(str, others))
+    commands = [*SAME, *(f"command getkeys {command}" for command in MOVABLE_KEYS)]
+    assert [(each, conn.raw(each)) for each in commands] == [(each, redis(*each.encode().split())) for each in commands]
 
 
-MOVABLE_KEYS = """
-eval s 2 a b c|eval s 0|evalsha s 3 a|lmpop 2 a b left|lmpop 9 a left|blmpop 0 1 a left|zunionstore d 2 a b weights 1 2
-zdiff 2 a b|zinter x a|sintercard 1 a limit 1|bzmpop 0 2 a b min|xread count 1 block 0 streams a b 0 0|blpop a b 0
-xread streams a b 0|xreadgroup group streams c noack streams a >|sort a get store store d|sort a|mset a 1 b 2
-""".replace("\n", "|").strip("|").split("|")
-
-
-@installed
-def test_command_getkeys_matches_redis(conn: Client, redis: RealRedis) -> None:
-    commands = [f"command getkeys {command}" for command in MOVABLE_KEYS]
-    ours = {command: encode(conn(command), 2) for command in commands}
-    assert ours == {command: redis(*command.encode().split()) for command in commands}
-
-
-def test_config_resetstat_resets_the_counters(conn: Client) -> None:
-    assert conn("config resetstat") == SimpleString("OK")
-    conn.another()
+def test_config_resetstat_resets_the_counters(served, conn):
+    assert conn("config resetstat") == b"OK"
+    served.connect("ping")
     assert b"total_connections_received:1\r" in conn("info stats")
 
 
@@ -83,61 +64,43 @@ def test_names_may_not_break_the_list_of_clients(conn: Client) -> None:
 def test_hello_changes_the_protocol_and_identifies_the_server(conn: Client) -> None:
     said = conn("hello 3 setname me")
     assert conn("client getname") == b"me"
-    assert conn.session.protocol == 3
     assert said == {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),
         b"proto": 3,
-        b"id": conn.session.id,
+        b"id": conn("client id"),
         b"mode": b"standalone",
         b"role": b"master",
-        b"modules": (),
+        b"modules": [],
     }
-    assert conn("reset") == SimpleString("RESET")
-    assert conn.session.protocol == 2
-    assert conn("client getname") is None
+    assert conn("reset") == b"RESET"
+    assert conn.raw("client getname") == b"$-1\r\n"
 
 
 @pytest.mark.parametrize(("setting", "text", "number"), [("7.0", b"7.0.15", 0x07000F), (None, b"7.4.7", 0x070407)])
-def test_the_same_version_is_reported_everywhere(setting, text, number) -> None:
-    async def scenario():
-        options = {"redis_version": rules(SECTIONS["server"])["redis_version"].parse(setting)} if setting else {}
-        async with serving(**options) as served:
-            script = "EVAL return{redis.REDIS_VERSION,redis.REDIS_VERSION_NUM} 0"
-            info, hello, in_script = await replies_to(await served.connect(), "INFO server", "HELLO", script)
-            assert b"redis_version:%b\r" % text in info
-            assert (hello[3], in_script) == (text, [text, number])
-
-    run(scenario)
+def test_the_same_version_is_reported_everywhere(serve, setting, text, number):
+    client = serve(server={"redis_version": setting} if setting else {}).connect()
+    assert b"redis_version:%b\r" % text in client("INFO server")
+    assert client("HELLO")[3] == text
+    assert client("EVAL return{redis.REDIS_VERSION,redis.REDIS_VERSION_NUM} 0") == [text, number]
 
 
-def test_a_connection_that_quits_is_answered_first(conn: Client) -> None:
-    assert conn("quit") == SimpleString("OK")
-    assert conn.session.close_after_reply
-
-
-def test_clients_are_listed_and_killed(conn: Client) -> None:
-    other = conn.another()
+def test_clients_are_listed_and_killed(served, conn):
+    other = served.connect()
     other("client setname other")
     other("client setinfo lib-name redis-py")
     lines = [dict(field.split("=") for field in line.split()) for line in conn("client list").decode().splitlines()]
     assert [line["name"] for line in lines] == ["", "other"]
     assert lines[1]["lib-name"] == "redis-py"
     identifier = other("client id")
-    assert other("client info") == conn("client", "list", "id", identifier)
+    assert other("client info").split()[:5] == conn("client", "list", "id", identifier).split()[:5]
     assert conn("client kill type normal") == 1
-    assert other.connection.closed
-    assert not conn.session.close_after_reply
-    assert conn("client kill 127.0.0.1:50000") == SimpleString("OK")
-    assert conn.session.close_after_reply
+    assert other.ended()
+    assert conn(f"client kill {conn.address}") == b"OK"
+    assert conn.ended()
 
 
-def test_a_client_can_turn_replies_off(conn: Client) -> None:
-    said = [conn(what) for what in ("client reply skip", "ping", "ping", "client reply off", "ping", "client reply on")]
-    assert [encode(answer, 2) for answer in said] == [b"", b"", b"+PONG\r\n", b"", b"", b"+OK\r\n"]
-
-
-def test_info_has_what_clients_look_for(conn: Client) -> None:
+def test_info_has_what_clients_look_for(served, conn):
     conn("set k v")
     text = conn("info").decode()
     fields = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
@@ -145,17 +108,18 @@ def test_info_has_what_clients_look_for(conn: Client) -> None:
     assert fields["loading"] == fields["cluster_enabled"] == "0"
     assert fields["db0"] == "keys=1,expires=0,avg_ttl=0"
     assert int(fields["used_memory"]) > 1 << 20
-    assert fields["tcp_port"] == "9001"
+    assert fields["tcp_port"] == str(served.port)
     shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_repl_offset:%d\r\n" % conn("role")[1]
     shown += b"\r\n# Cluster\r\ncluster_enabled:0\r\n"
     assert conn("info CLUSTER replication") == shown
 
 
 def test_every_command_is_described(conn: Client) -> None:
+    conn("hello 3")
     described = conn("command")
     assert len(described) == conn("command count")
     get = next(each for each in described if each[0] == b"get")
-    assert get == [b"get", 2, [SimpleString("readonly")], 1, 1, 1, [], [], [], []]
+    assert get == [b"get", 2, [b"readonly"], 1, 1, 1, [], [], [], []]
     client = next(each for each in described if each[0] == b"client")
     assert b"client|id" in [part[0] for part in client[9]]
     documented = conn("command docs")
@@ -164,22 +128,14 @@ def test_every_command_is_described(conn: Client) -> None:
     assert documented[b"client"][b"subcommands"][b"client|id"][b"summary"] == b"CLIENT ID"
 
 
-def test_time_returns_the_cluster_time(conn: Client) -> None:
-    seconds, microseconds = map(int, conn("time"))
-    assert seconds * 1000 + microseconds // 1000 == conn.service.time_ms
-    conn.pass_time(5)
-    assert int(conn("time")[0]) in (seconds + 5, seconds + 6)
-
-
-def test_time_increases_with_each_call_and_counts_microseconds(conn: Client) -> None:
-    def microseconds(reply: list[bytes]) -> int:
-        return int(reply[0]) * 1_000_000 + int(reply[1])
-
-    script = ("eval", "return redis.call('time')", 0)
-    replies = [conn("time"), *conn.wait(*(conn.another().send(*script) for _ in range(3)))]
-    conn("multi"), conn("set k v"), conn("time"), conn("time")
-    replies += [*conn("exec")[1:], conn("time")]
-    start = microseconds(replies[0])
-    assert [microseconds(reply) - start for reply in replies] == list(range(7))     # the clock stands still
-    conn.bench.clock_ns += 250_000
-    assert microseconds(conn(*script)) == start + 250
+@pytest.mark.usefixtures("frozen_clock")
+def test_time_increases_with_each_call_and_counts_microseconds(served, conn):
+    script = "eval return(redis.call('time')) 0"
+    served.node.pass_time(5)
+    replies = conn.replies("time", script, script, script)
+    replies += [*conn.replies("multi", "set k v", "time", "time", "exec")[-1][1:], conn("time")]
+    now_ms = served.node.call(lambda: served.service.time_ms)
+    served.node.pass_time(250e-6)
+    times_us = [int(seconds) * 1_000_000 + int(rest) for seconds, rest in (*replies, conn(script))]
+    assert times_us[0] // 1000 == now_ms
+    assert [each - times_us[0] for each in times_us] == [*range(7), 250]

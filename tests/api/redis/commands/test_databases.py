@@ -7,42 +7,33 @@ from itertools import count
 import pytest
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis import limits
-from fastkv.api.redis.commands import databases, multi
+from fastkv.api.redis.commands import databases
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, encode
-from fastkv.service.principal import Caller
-from tests.api.redis.conftest import Client, connected
-from tests.api.redis.served import run, serving
-from tests.api.redis.sessions import heard, scanned, store
+from fastkv.api.redis.replies import CommandError, encode
+from tests.api.redis.client import OK, Client, parse, scanned, store
+from tests.api.redis.served import Served
 
 NO_DATABASE = "ERR no database is selected because SELECT failed; select one from 0 to 15"
 
 
-def in_db(conn: Client, db: int) -> Client:
-    other = conn.another()
-    assert other("select", db) == OK
-    return other
-
-
-def test_commands_see_only_the_selected_database(conn: Client) -> None:
-    one = in_db(conn, 1)
+def test_commands_see_only_the_selected_database(served, conn):
+    one = served.connect("select 1")
     store(conn, ["zero"])
     keys = [b"a", b"b", b"\xff"]
     store(one, keys)
-    store(in_db(conn, 2), ["two"])
+    store(served.connect("select 2"), ["two"])
     assert scanned(one, "count", "1") == keys
-    assert encode(one("keys *"), 2) == encode(keys, 2)
+    assert one("keys *") == keys
     assert one("randomkey") in keys
     assert one("eval", "return redis.call('exists', 'a', 'zero', 'b')", 0) == 2
     assert b" db=1 " in one("client info")
-    assert conn("config get databases") == {b"databases": b"16"}
+    assert conn("config get databases") == [b"databases", b"16"]
     assert (one("flushdb"), one("dbsize"), conn("dbsize")) == (OK, 0, 1)
-    assert (one("reset"), one("get zero")) == ("RESET", b"v")
-    revision = conn.bench.machine.revision
+    assert (one("reset"), one("get zero")) == (b"RESET", b"v")
+    revision = served.machine.revision
     assert conn("flushall") == OK
-    assert (conn.service.status().keys, conn.bench.machine.revision) == (0, revision + 1)
+    assert (served.node.call(served.service.status).keys, served.machine.revision) == (0, revision + 1)
     assert "SWAPDB is not supported" in str(conn("swapdb 0 1"))
 
 
@@ -54,12 +45,12 @@ def test_info_counts_each_database(conn: Client) -> None:
     ]  # fmt: skip
 
 
-def test_select_in_a_script_ends_with_the_script(conn: Client) -> None:
+def test_select_in_a_script_ends_with_the_script(served, conn):
     conn("multi")
     conn("eval", "redis.call('select', 3) redis.call('set', 'k', 'three')", 0)
     conn("get k")
     assert conn("exec") == [None, None]
-    assert in_db(conn, 3)("get k") == b"three"
+    assert served.connect("select 3")("get k") == b"three"
 
 
 @pytest.mark.parametrize("command", ["move {0} 1", "copy {0} {0} db 1"])
@@ -69,85 +60,69 @@ def test_a_transaction_writes_to_another_database(conn: Client, command: str) ->
     conn("multi")
     for name in names:
         conn(command.format(name))
-    assert conn(command.format("k").removesuffix("1") + "16") == "QUEUED"
+    assert conn(command.format("k").removesuffix("1") + "16") == b"QUEUED"
     *done, invalid = conn("exec")
     assert (done, str(invalid)) == ([1] * 20, "ERR DB index is out of range")
 
 
-def test_a_watch_stays_in_its_database(conn: Client) -> None:
-    for written_db, reply in ((2, [OK, OK]), (1, NULL_ARRAY)):
-        for command in ("select 1", "watch k", "select 2", "multi", "select 3", "set a 1"):
-            conn(command)
-        other = in_db(conn, written_db)
-        other("set k 1"), other("del k")
+def test_a_watch_stays_in_its_database(served, conn):
+    for written_db, reply, selected in ((2, [OK, OK], b"db=3"), (1, None, b"db=2")):
+        conn.replies("select 1", "watch k", "select 2", "multi", "select 3", "set a 1")
+        served.connect(f"select {written_db}", "set k 1", "del k")
         assert conn("exec") == reply
-        assert conn.session.db == (2 if reply is NULL_ARRAY else 3)
+        assert selected in conn("client info").split()
 
 
-def test_a_failed_first_select_leaves_no_database() -> None:
-    async def scenario() -> None:
-        async with serving(version=7) as served:
-            new, used = await served.connect(), await served.connect()
-            refused = ["SET k 1", "GET k", "APPEND k 1", "WATCH k", "FLUSHDB", "DBSIZE", "SCAN 0", "KEYS *"]
-            new.send("SELECT 16", *refused, "SELECT 1", "SET k 1")
-            replies = [str(each) if isinstance(each, Exception) else each for each in await new.answers(11)]
-            assert replies == ["ERR DB index is out of range", *[NO_DATABASE] * len(refused), b"OK", b"OK"]
-            used.send("GET k", "SELECT 16", "SET k 0")
-            assert (await used.answers(3))[::2] == [None, b"OK"], "as in Redis, it stays in its database"
-
-    run(scenario)
-
-
-def test_a_select_in_a_rejected_pipeline_leaves_no_database(conn: Client) -> None:
-    conn("set k 1")
-    multi.after_rejection(conn.session, b"select")
-    assert str(conn("set k 2")) == NO_DATABASE
+def test_a_failed_first_select_leaves_no_database(served):
+    new, used = served.connect(), served.connect()
+    refused = ["SET k 1", "GET k", "APPEND k 1", "WATCH k", "FLUSHDB", "DBSIZE", "SCAN 0", "KEYS *"]
+    new.send("SELECT 16", *refused, "SELECT 1", "SET k 1")
+    replies = [str(each) if isinstance(each, Exception) else each for each in new.answers(11)]
+    assert replies == ["ERR DB index is out of range", *[NO_DATABASE] * len(refused), b"OK", b"OK"]
+    used.send("GET k", "SELECT 16", "SET k 0")
+    assert used.answers(3)[::2] == [None, b"OK"], "as in Redis, it stays in its database"
 
 
 @pytest.mark.parametrize("command", ["SET k 1", "MSET k 1", "INCR k", "APPEND k 1", "FLUSHDB"])
-def test_an_older_cluster_refuses_writes_to_other_databases(command: str) -> None:
-    async def scenario() -> None:
-        async with serving(version=6) as served:
-            client = await served.connect()
-            client.send("SET k 0", "SELECT 1", command, "SELECT 0", "GET k")
-            _, selected, refused, _, kept = await client.answers(5)
-            assert (selected, kept) == (b"OK", b"0")
-            assert "until all nodes of the cluster are upgraded" in str(refused)
-
-    run(scenario)
+def test_an_older_cluster_refuses_writes_to_other_databases(share, command):
+    served = share(version=6)
+    client = served.connect()
+    client.send("SET k 0", "SELECT 1", command, "SELECT 0", "GET k")
+    _, selected, refused, _, kept = client.answers(5)
+    assert (selected, kept) == (b"OK", b"0")
+    assert "until all nodes of the cluster are upgraded" in str(refused)
 
 
-def test_flushall_works_in_an_older_cluster() -> None:
-    with connected(6) as conn:
-        assert (conn("set k 1"), conn("flushall"), conn("dbsize")) == (OK, OK, 0)
+def test_flushall_works_in_an_older_cluster(share):
+    assert share(version=6).connect().replies("set k 1", "flushall", "dbsize") == [OK, OK, 0]
 
 
-def test_a_flush_in_batches_deletes_the_longest_keys(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    one = in_db(conn, 1)
+def test_a_flush_in_batches_deletes_the_longest_keys(served, conn, monkeypatch):
+    one = served.connect("select 1")
     store(conn, ["kept"])
     store(one, [b"k" * 4095 + bytes([last]) for last in range(250, 256)])
     assert len(scanned(one, "match", b"k" * 4095 + b"*", "count", "1")) == 6
     monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 2)
-    conn._loop.run_until_complete(databases._flush_in_batches(one.session, [1]))
+    served.node.wait(databases._flush_in_batches(served.session(one), [1]))
     assert (one("dbsize"), conn("dbsize")) == (0, 1)
 
 
-def test_a_flush_in_batches_outlives_its_scan(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flush_in_batches_outlives_its_scan(served, conn, monkeypatch):
     delete = databases._delete_atomically
 
     async def delete_slowly(session, ranges):
-        conn.bench.node.machine.scan_views.close()
+        served.machine.scan_views.close()
         return await delete(session, ranges)
 
     store(conn, list("abcdefghij"))
     monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
     monkeypatch.setattr(databases, "_delete_atomically", delete_slowly)
     monkeypatch.setattr("fastkv.service.node_service.remaining_scan", lambda *_: None)      # the history has moved on
-    conn.wait(databases._flush_in_batches(conn.session, [0]))
+    served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
     assert conn("dbsize") == 0
 
 
-def flush_with_failures(conn: Client, monkeypatch: pytest.MonkeyPatch, step: str, status: Status, calls) -> None:
+def flush_with_failures(served: Served, monkeypatch, step: str, status: Status, calls) -> None:
     """Flush ten keys in batches, while these calls of a step fail, counted from 0."""
     original, numbers = getattr(databases, step), count()
 
@@ -156,30 +131,30 @@ def flush_with_failures(conn: Client, monkeypatch: pytest.MonkeyPatch, step: str
             raise error_for_status(status)
         return await original(*arguments)
 
-    store(conn, list("abcdefghij"))
+    store(conn := served.connect(), list("abcdefghij"))
     monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
     monkeypatch.setattr(databases, step, unreliable)
-    conn.wait(databases._flush_in_batches(conn.session, [0]))
+    served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
 
 
 @pytest.mark.parametrize(
     ("step", "status"),
     [("_read_page", Status.TIMEOUT), ("_read_page", Status.NO_LEADER), ("_delete_atomically", Status.OVERLOADED)],
 )
-def test_a_flush_repeats_a_batch_that_was_not_done(conn: Client, monkeypatch, step: str, status: Status) -> None:
-    flush_with_failures(conn, monkeypatch, step, status, {1, 3})
+def test_a_flush_repeats_a_batch_that_was_not_done(served, conn, monkeypatch, step, status):
+    flush_with_failures(served, monkeypatch, step, status, {1, 3})
     assert conn("dbsize") == 0
 
 
-def test_a_flush_stops_at_a_batch_whose_outcome_is_unknown(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flush_stops_at_a_batch_whose_outcome_is_unknown(served, monkeypatch):
     with pytest.raises(CommandError, match="UNCERTAIN the flush"):
-        flush_with_failures(conn, monkeypatch, "_delete_atomically", Status.OUTCOME_UNKNOWN, {1})
+        flush_with_failures(served, monkeypatch, "_delete_atomically", Status.OUTCOME_UNKNOWN, {1})
 
 
-def test_a_flush_gives_up_without_progress(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flush_gives_up_without_progress(served, monkeypatch):
     monkeypatch.setattr(databases, "BATCH_PATIENCE_S", 0)
     with pytest.raises(CommandError, match="UNCERTAIN the flush"):
-        flush_with_failures(conn, monkeypatch, "_read_page", Status.TIMEOUT, {1})
+        flush_with_failures(served, monkeypatch, "_read_page", Status.TIMEOUT, {1})
 
 
 def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -188,30 +163,28 @@ def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch
     assert "can watch at most" in str(conn("watch", "b" * 4096))
 
 
-def test_notifications_name_their_database(conn: Client) -> None:
-    named, everywhere = conn.another(), conn.another()
+def test_notifications_name_their_database(served, conn):
+    named, everywhere = served.connect(), served.connect()
     named("subscribe __keyspace@1__:k")
     everywhere("psubscribe __keyevent@*__:del")
     conn("set k v")
     conn("move k 1")
-    in_db(conn, 1)("del k")
+    served.connect("select 1")("del k")
     conn("set k v")
     conn("del k")
-    assert heard(named) == b"".join(encode([b"message", b"__keyspace@1__:k", word], 2) for word in (b"move_to", b"del"))
-    assert heard(everywhere) == b"".join(
+    assert parse(named.output()) == [[b"message", b"__keyspace@1__:k", word] for word in (b"move_to", b"del")]
+    assert everywhere.output() == b"".join(
         encode([b"pmessage", b"__keyevent@*__:del", b"__keyevent@%d__:del" % db, b"k"], 2) for db in (1, 0)
     )
     everywhere("punsubscribe")
-    assert len(conn.bench.node.watches) == 1
+    assert len(served.node.runtime.node.watches) == 1
 
 
-def test_permissions_apply_to_each_database(conn: Client) -> None:
-    grants = Grants("bob")
-    grants.replace([(b"", b"", 1)], [(b"", b"", 1)])
-    conn.session.set_caller(Caller("bob", grants))
+def test_permissions_apply_to_each_database(secured):
+    conn = secured.bob(read=[{"keys": "*", "db": 1}], write=[{"keys": "*", "db": 1}])
     assert (conn("select 1"), conn("set k v")) == (OK, OK)
     refused = ["move k 0", "copy k k db 2", "flushall", "subscribe __keyspace@2__:k", "psubscribe __keyevent@*__:set"]
     assert [command for command in refused if not str(conn(command)).startswith("NOPERM")] == []
-    assert len(conn.bench.node.watches) == 0
+    assert len(secured.node.runtime.node.watches) == 0
     assert conn("flushdb") == OK
-    assert conn("psubscribe __keyspace@1__:*")[0][2] == 1
+    assert conn("psubscribe __keyspace@1__:*")[2] == 1

@@ -9,13 +9,22 @@ import pytest
 
 from fastkv.api.redis.commands import sentinel
 from fastkv.api.redis.failover import FailoverMonitor
-from fastkv.api.redis.replies import NULL_ARRAY
 from fastkv.api.redis.session import Session
-from tests.api.redis.conftest import Client
+from tests.api.redis.client import Client
 
 
-def test_a_single_node_names_itself_under_the_name_of_its_cluster(conn: Client) -> None:
-    name = conn.service.config.cluster.name
+@pytest.fixture
+def served(serve):
+    return serve()      # these tests change what it knows of the master
+
+
+@pytest.fixture
+def conn(served):
+    return served.connect("hello 3")
+
+
+def test_a_single_node_names_itself_under_the_name_of_its_cluster(served, conn):
+    name = served.service.config.cluster.name
     host, port = conn("sentinel", "get-master-addr-by-name", name)
     (master,) = conn("sentinel masters")
     assert master == conn("sentinel", "master", name)
@@ -25,48 +34,47 @@ def test_a_single_node_names_itself_under_the_name_of_its_cluster(conn: Client) 
 
 
 def test_another_name_is_not_known(conn: Client) -> None:
-    assert conn("sentinel get-master-addr-by-name mymaster") is NULL_ARRAY
+    assert conn("sentinel get-master-addr-by-name mymaster") is None
     assert str(conn("sentinel sentinels mymaster")) == "ERR No such master with that name"
 
 
-def test_a_node_without_a_leader_names_no_master(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    status = replace(conn.service.status(), leader="")
-    monkeypatch.setattr(conn.service, "status", lambda: status)
+def test_a_node_without_a_leader_names_no_master(served, conn, monkeypatch):
+    status = replace(served.node.call(served.service.status), leader="")
+    monkeypatch.setattr(served.service, "status", lambda: status)
     monkeypatch.setattr(sentinel, "ELECTION_WAIT_S", 0)
     assert conn("sentinel masters")[0][b"flags"] == b"s_down,master,disconnected"
     for command in ("master", "get-master-addr-by-name"):
-        assert str(conn("sentinel", command, conn.service.config.cluster.name)) == sentinel.NO_MASTER
+        assert str(conn("sentinel", command, served.service.config.cluster.name)) == sentinel.NO_MASTER
 
 
-def test_a_failover_needs_a_replica(conn: Client) -> None:
-    assert str(conn("sentinel", "failover", conn.service.config.cluster.name)).startswith("NOGOODSLAVE")
+def test_a_failover_needs_a_replica(served, conn):
+    assert str(conn("sentinel", "failover", served.service.config.cluster.name)).startswith("NOGOODSLAVE")
 
 
 @pytest.mark.parametrize(("is_full", "role"), [(False, b"master"), (True, b"slave")])
-def test_stackexchange_redis_is_kept_off_a_full_replica(
-    conn: Client, monkeypatch: pytest.MonkeyPatch, is_full: bool, role: bytes
-) -> None:
-    own = conn.session.clients.masters.update()
+def test_stackexchange_redis_is_kept_off_a_full_replica(served, conn, monkeypatch, is_full, role):
+    own = served.node.call(served.server._clients.masters.update)
     seen = own._replace(master=own.master._replace(node_id="other"), status=replace(own.status, disk_exhausted=is_full))
-    monkeypatch.setattr(conn.session.clients.masters, "update", lambda: seen)
+    monkeypatch.setattr(served.server._clients.masters, "update", lambda: seen)
     conn("config get replica-read-only")
     assert conn("role")[0] == role
 
 
-def test_only_a_long_outage_closes_connections(conn: Client) -> None:
-    stale, listener = conn.another(), conn.another()
+def test_only_a_long_outage_closes_connections(served, conn):
+    stale, listener = served.connect(), served.connect()
     stale("readonly")
     listener("subscribe +switch-master")
     conn("config get slave-read-only")
+    served.node.call(served.server.failover.stop)
     closed: list[Session] = []
-    monitor = FailoverMonitor(conn.session.clients, closed.append)
-    healthy, now = conn.session.clients.masters.update(), time.monotonic()
+    monitor = FailoverMonitor(served.server._clients, closed.append)
+    healthy, now = served.node.call(served.server._clients.masters.update), time.monotonic()
     cut_off = healthy._replace(status=replace(healthy.status, leader=""), is_current=False)
     for topology, elapsed_s in ((cut_off, 0), (cut_off, 2), (healthy, 3), (cut_off, 4), (cut_off, 6)):
         monitor.check(topology, now + elapsed_s)
     assert closed == []
     monitor.check(cut_off, now + 8)
-    assert closed == [conn.session, listener.session]
+    assert closed == [served.session(conn), served.session(listener)]
     assert [conn("role")[0], stale("role")[0]] == [b"slave", b"master"]
     monitor.check(healthy, now + 9)
-    assert closed[2:] == [conn.session], "it would not notice that the node is a master again"
+    assert closed[2:] == [served.session(conn)], "it would not notice that the node is a master again"

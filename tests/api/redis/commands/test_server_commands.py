@@ -7,7 +7,6 @@ import re
 import pytest
 
 from fastkv.api.redis.dispatch import COMMANDS
-from tests.api.redis.served import replies_to, run, serving
 from tests.cli.in_process import run as run_cli
 
 
@@ -25,13 +24,9 @@ def test_the_advice_names_existing_commands():
 
 
 @pytest.mark.parametrize("command", ["bgsave", "config rewrite"])
-def test_an_unsupported_command_fails_its_transaction(command):
-    async def scenario():
-        async with serving() as served:
-            replies = await replies_to(await served.connect(), "multi", "set k v", command, "exec", "get k")
-            assert replies == [b"OK", b"QUEUED", "ERR", "EXECABORT", None]
-
-    run(scenario)
+def test_an_unsupported_command_fails_its_transaction(served, command):
+    replies = served.connect().replies("multi", "set k v", command, "exec", "get k")
+    assert replies == [b"OK", b"QUEUED", "ERR", "EXECABORT", None]
 
 
 def test_a_script_is_not_told_that_a_session_command_is_unknown(conn):

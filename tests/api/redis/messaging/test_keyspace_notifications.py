@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import shlex
 from contextlib import closing
-from pathlib import Path
 
 from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.changes.key_events import EVENT_NAMES
-from fastkv.api.redis.replies import CommandError, encode
+from fastkv.api.redis.replies import encode
+from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Events, Failure
-from fastkv.wire.requests import Put, Watch
-from tests.api.redis.conftest import Client, connected
+from fastkv.wire.requests import Watch
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.api.redis.sessions import heard, words
 
 COMMANDS = """
 set a 1|set a 2 ex 1000|persist a|expire a 1000|incr a|incrbyfloat a 0.5|append a 1|setrange a 0 7|setbit b 1 1
@@ -35,16 +32,16 @@ eval "redis.call('sadd', 'r', 1) redis.call('expire', 'r', 100) redis.call('set'
 
 
 @installed
-def test_a_subscriber_receives_what_redis_sends(conn: Client, tmp_path: Path) -> None:
-    subscriber, seen = conn.another(), b""
+def test_a_subscriber_receives_what_redis_sends(served, conn, tmp_path):
+    subscriber, seen = served.connect(), b""
     subscriber("psubscribe __key*")
     with closing(RealRedis(tmp_path, 2, ["--notify-keyspace-events", "KEA"])) as redis:
         redis(b"psubscribe", b"__key*", connection=1)
         for command in COMMANDS:
             arguments = [word.encode() for word in shlex.split(command)]
             redis(*arguments)
-            assert not isinstance(conn(*arguments), CommandError), command
-            ours, theirs = heard(subscriber), redis.messages(1)
+            assert not isinstance(conn(*arguments), Exception), command
+            ours, theirs = subscriber.output(), redis.messages(1)
             if command.startswith("move"):      # there is no order between databases
                 assert sorted(ours.split(b"*4")) == sorted(theirs.split(b"*4"))
             else:
@@ -54,55 +51,49 @@ def test_a_subscriber_receives_what_redis_sends(conn: Client, tmp_path: Path) ->
     assert unseen == {b"evicted", b"expired", b"restore", b"hexpire", b"hexpired", b"hpersist"}
 
 
-def test_a_woken_pop_and_an_expiry_are_reported_once(conn: Client) -> None:
-    subscriber, blocked = conn.another(), conn.another()
+def test_a_woken_pop_and_an_expiry_are_reported_once(served, conn):
+    subscriber, blocked = served.connect(), served.connect()
     subscriber("subscribe __keyspace@0__:q")
-
-    async def push_later() -> None:
-        while not any(each.is_blocked for each in conn.session.clients.sessions.values()):  # noqa: ASYNC110
-            await asyncio.sleep(0)
-        await conn.send("rpush q a")
-
-    conn.wait(blocked.send("blpop q 0"), push_later())
+    blocked.send("blpop q 0")
+    conn.until_blocked(1)
+    conn("rpush q a")
+    assert blocked.answer() == [b"q", b"a"]
     conn("sadd q a")
     conn("pexpire q 100")
-    conn.pass_time(0.2)
+    served.node.pass_time(0.2)
     conn("hset q f v")
-    assert words(heard(subscriber)) == [b"rpush", b"lpop", b"del", b"sadd", b"expire", b"expired", b"hset"]
+    assert subscriber.messages() == [b"rpush", b"lpop", b"del", b"sadd", b"expire", b"expired", b"hset"]
 
 
-def test_an_event_channel_carries_only_its_event(conn: Client) -> None:
-    subscriber = conn.another()
+def test_an_event_channel_carries_only_its_event(served, conn):
+    subscriber = served.connect()
     subscriber("subscribe __keyevent@0__:xgroup-create")
     for command in ("set a 1", "xadd x * f v", "xgroup create x g 0", "del x"):
         conn(command)
-    assert heard(subscriber) == encode([b"message", b"__keyevent@0__:xgroup-create", b"x"], 2)
+    assert subscriber.output() == encode([b"message", b"__keyevent@0__:xgroup-create", b"x"], 2)
 
 
-def test_a_write_through_another_api_is_a_set(conn: Client) -> None:
-    subscriber = conn.another()
+def test_a_write_through_another_api_is_a_set(served, conn):
+    subscriber = served.connect()
     subscriber("subscribe __keyspace@0__:k")
     conn("set k 1 ex 100")
-    conn.service.kv.write(conn.session.caller, Put(b"k", b"v"), lambda result: None)
-    conn.settle()
-    assert words(heard(subscriber)) == [b"set", b"expire", b"set"]
+    served.node.put("k", "v")
+    assert subscriber.messages() == [b"set", b"expire", b"set"]
 
 
-def test_an_older_cluster_reports_set_and_del() -> None:
-    with connected(7) as conn:
-        subscriber = conn.another()
-        subscriber("subscribe __keyspace@0__:k")
-        conn("incr k")
-        conn("del k")
-        assert words(heard(subscriber)) == [b"set", b"del"]
+def test_an_older_cluster_reports_set_and_del(serve):
+    served = serve(version=7)
+    subscriber = served.connect("subscribe __keyspace@0__:k")
+    served.connect("incr k", "del k")
+    assert subscriber.messages() == [b"set", b"del"]
 
 
-def test_a_watcher_sees_only_the_changes(conn: Client) -> None:
+def test_a_watcher_sees_only_the_changes(served, conn):
     received: list[Events | Failure] = []
-    conn("set k 1 ex 100")
-    conn("rename k l")
-    conn.service.kv.watch(conn.session.caller, Watch(b"", b"", after=0), received.append, lambda: 0)
+    request = Watch(b"", b"", after=served.machine.revision)
+    conn.replies("set k 1 ex 100", "rename k l")
+    cancel = served.node.call(lambda: served.service.kv.watch(UNRESTRICTED, request, received.append, lambda: 0))
     conn("expire l -1")
-    heard(conn)
+    served.node.call(cancel)
     changes = [(event.key, event.cause) for events in received if isinstance(events, Events) for event in events]
     assert sorted(changes) == [(key, cause) for key in (b"k", b"l") for cause in (Cause.CHANGED, Cause.DELETED)]

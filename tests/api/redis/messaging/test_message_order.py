@@ -3,52 +3,35 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 
-import pytest
-
-from fastkv._core.codes import Status
-from fastkv._core.frontend.frames import FrameReader
 from fastkv.service import peer_requests
-from fastkv.wire.peer_requests import DeliverMessages, decode_request
-from tests.api.redis.served import run, serving
+from fastkv.wire.peer_requests import DeliverMessages, PeerReply
+from tests.api.redis.client import OK
+from tests.api.redis.served import Served
+from tests.framework.cluster import running_cluster
 
 SCRIPT = "EVAL return(redis.call('incr','ran')) 0"
 
 
-class SlowLink:
-    """A link whose frames the test answers."""
-
-    def __init__(self) -> None:
-        self.frames: asyncio.Queue[bytes] = asyncio.Queue()
-
-    def send(self, node_id: str, frame: bytes) -> bool:
-        self.frames.put_nowait(frame)
-        return True
-
-    def linked_with(self, version: int) -> list[str]:
-        return ["peer"]
-
-    def is_responsive(self, node_id: str) -> bool:
-        return True
-
-
-@pytest.mark.parametrize("commands", [[SCRIPT], ["MULTI", SCRIPT, "EXEC"]], ids=["alone", "in a transaction"])
-def test_only_the_first_script_after_a_publish_waits(commands: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_first_script_after_a_publish_waits(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(peer_requests, "WAIT_STEP_S", 60)
+    with running_cluster(tmp_path, 2, in_process=True) as cluster, closing(Served(cluster.leader())) as served:
+        (peer,), requests, is_delivered = cluster.followers(), [], asyncio.Event()
+        served.node.until(served.node.is_ready)
 
-    async def scenario() -> None:
-        async with serving() as served:
-            link = served.service.peers._links = SlowLink()
-            client, observer = await served.connect(), await served.connect()
+        async def deliver_slowly(sender: str, request: DeliverMessages) -> PeerReply:
+            requests.append(request)
+            await is_delivered.wait()
+            return PeerReply()
+
+        peer.runtime.service.peers.handlers[DeliverMessages] = deliver_slowly
+        for commands in [SCRIPT], ["MULTI", SCRIPT, "EXEC"]:
+            client, observer = served.connect(), served.connect("DEL ran")
+            requests.clear(), is_delivered.clear()
             client.send("PUBLISH news first", *commands)
-            ((_, _, kind, request_id, body),) = FrameReader(1024).feed(await link.frames.get())
-            assert isinstance(decode_request(kind, body), DeliverMessages)
-            observer.send("SET other 1", "GET ran")
-            assert await observer.answers(2) == [b"OK", None]
-
-            served.service.peers.receive_reply("peer", Status.OK, request_id, b"")
+            peer.until(lambda: requests)
+            assert observer.replies("SET other 1", "GET ran") == [OK, None]
+            peer.call(is_delivered.set)
             client.send(*commands, "GET ran")
-            assert (await client.answers(2 + 2 * len(commands)))[-1] == b"2"
-            assert link.frames.empty()
-
-    run(scenario)
+            assert (client.answers(2 + 2 * len(commands))[-1], len(requests)) == (b"2", 1)

@@ -2,56 +2,54 @@
 
 from __future__ import annotations
 
+import asyncio
+from itertools import pairwise
+
 import pytest
 
+from fastkv.api.redis.messaging import pubsub_registry
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL
-from fastkv.api.redis.replies import Push, encode
-from tests.api.redis.conftest import Client
+from fastkv.api.redis.replies import encode
+from fastkv.chaos.polling import PATIENCE_S
+from fastkv.service import slices
+from tests.api.redis.client import parse
 
-pytestmark = pytest.mark.usefixtures("slice_clock")
-
-
-def test_many_channels_are_confirmed_in_chunks_and_in_order(conn: Client) -> None:
-    names, writes = [b"%d" % number for number in range(100_000)], list[bytes]()
-    conn.connection.push = writes.append  # type: ignore[assignment]
-    assert not conn("SUBSCRIBE", *names)
-    assert max(write.count(b"subscribe") for write in writes) <= 1000
-    assert b"".join(writes) == b"".join(encode(Push((b"subscribe", name, int(name) + 1)), 2) for name in names)
-    clients = conn.session.clients
-
-    async def disconnect() -> int:
-        clients.remove_session(conn.session)
-        return len(clients.channels.names(CHANNEL))
-
-    assert conn._loop.run_until_complete(disconnect()) >= len(names) - 1000
-    for _ in range(30):
-        conn.settle()
-    assert not clients.channels.names(CHANNEL)
+NAMES = [b"%d" % number for number in range(5000)]
+CONFIRMATIONS = [[b"subscribe", name, count] for count, name in enumerate(NAMES, 1)]
 
 
-def test_messages_to_many_subscribers_are_sent_in_chunks_and_in_order(conn: Client) -> None:
-    subscribers = [conn.another() for _ in range(1500)]
-    channels = conn.session.clients.channels
-    for subscriber in subscribers:
-        subscriber.session.subscribe(b"all", CHANNEL)
-    last = subscribers[-1]
-    last.session.subscribe(b"one", CHANNEL)
-    first, second = (encode(Push((b"message", channel, b"text")), 2) for channel in (b"all", b"one"))
+@pytest.fixture(autouse=True)
+def shortest_slices(monkeypatch):
+    monkeypatch.setattr(slices, "is_over", lambda: True)
 
-    async def publish() -> None:
-        assert (channels.deliver_local(b"all", b"text"), channels.deliver_local(b"one", b"text")) == (1500, 1)
-        assert sum(bool(subscriber.connection.pushed) for subscriber in subscribers) <= 500
-        last.session.unsubscribe(b"all", CHANNEL)
-        assert last.connection.pushed == first + second, "messages precede the confirmation of UNSUBSCRIBE"
 
-    conn._loop.run_until_complete(publish())
-    conn.settle()
-    assert {subscriber.connection.pushed for subscriber in subscribers[:-1]} == {first}
+def test_many_channels_are_added_and_removed_in_chunks_and_confirmed_in_order(served, conn) -> None:
+    channels, counts = served.server._clients.channels, [0]
+
+    async def count_in_each_iteration() -> None:
+        while counts[-1] or len(counts) == 1:
+            await asyncio.sleep(0)
+            if (count := len(channels.names(CHANNEL))) != counts[-1]:
+                counts.append(count)
+
+    counting = asyncio.run_coroutine_threadsafe(count_in_each_iteration(), served.node.loop)
+    assert parse(conn.output(("SUBSCRIBE", *NAMES))) == CONFIRMATIONS
+    conn.close()
+    counting.result(PATIENCE_S)
+    assert max(abs(after - before) for before, after in pairwise(counts)) <= 2 * slices.SMALL_STEPS
+
+
+def test_messages_to_many_subscribers_are_sent_in_chunks_and_in_order(served, monkeypatch) -> None:
+    monkeypatch.setattr(pubsub_registry, "SMALL_STEPS", 5)
+    others, last = [served.connect("SUBSCRIBE all") for _ in range(9)], served.connect("HELLO 3", "SUBSCRIBE all one")
+    long = bytes(pubsub_registry.MAX_DIRECT_BYTES // 10)
+    commands = "MULTI", ("PUBLISH", "all", long), "PUBLISH one short", "UNSUBSCRIBE all", "EXEC"
+    monkeypatch.setattr(slices, "is_over", lambda: False)       # UNSUBSCRIBE then finds both messages waiting
+    first, second, replies = parse(last.output(*commands))[4:]
+    assert (first[2], second[2], replies) == (long, b"short", [10, 1, [b"unsubscribe", b"all", 1]])
+    assert [each.answer()[2] for each in others] == [long] * 9
 
 
 def test_a_transaction_confirms_many_subscriptions_in_order(conn) -> None:
-    names = [b"%d" % number for number in range(1200)]
-    conn("MULTI")
-    conn("SUBSCRIBE", *names)
-    confirmations = [encode([b"subscribe", name, count], 2) for count, name in enumerate(names, 1)]
-    assert encode(conn("EXEC"), 2) == b"*1\r\n" + b"".join(confirmations)
+    conn.replies("MULTI", ("SUBSCRIBE", *NAMES))
+    assert conn.output("EXEC") == b"*1\r\n" + b"".join(encode(each, 2) for each in CONFIRMATIONS)

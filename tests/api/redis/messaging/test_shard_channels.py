@@ -4,20 +4,15 @@ from __future__ import annotations
 
 import random
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-from fastkv.api.redis.replies import encode
-from tests.api.redis.conftest import Client, connected
+from tests.api.redis.client import END, parse
 from tests.api.redis.real_redis import RealRedis, end_of, installed
-from tests.api.redis.sessions import heard
 from tests.seeds import seeds
-from tests.server.users import HASH, PASSWORD, known_users, made
 
 NAMES = ["a", "b", "a*"]
 SCRIPT = "return redis.call('spublish', ARGV[1], 'scripted')"
-END = b"-ERR unknown command 'end', with args beginning with: \r\n"
 
 
 def split(output: bytes) -> list[bytes]:
@@ -50,16 +45,16 @@ def random_commands(rng: random.Random, subscriber: bool) -> list[list[str]]:
 
 @installed
 @pytest.mark.parametrize("seed", seeds(10, quick=4))
-def test_random_commands_are_answered_as_by_redis(conn: Client, tmp_path: Path, seed: int) -> None:
+def test_random_commands_are_answered_as_by_redis(served, conn, tmp_path, seed):
     """Client 0 publishes. Clients 1 and 2 subscribe, in RESP2 and RESP3."""
-    rng, clients = random.Random(seed), [conn, conn.another(), conn.another()]
+    rng, clients = random.Random(seed), [conn, served.connect(), served.connect()]
     with closing(RealRedis(tmp_path)) as redis:
         clients[2]("hello 3")
         redis(b"hello", b"3", connection=2)
 
         def compare(number: int, command: list[str]) -> None:
             client, words = clients[number], [word.encode() for word in command]
-            ours = heard(client) + encode(client(*words), client.session.protocol)
+            ours = client.output(tuple(words)) if number else client.raw(*words)
             real = redis.until(END, words, [b"end"], connection=number).removesuffix(END) if number else redis(*words)
             # The order in which patterns match is unspecified.
             assert [each for each in split(ours) if b"pmessage" not in each] == [
@@ -75,36 +70,30 @@ def test_random_commands_are_answered_as_by_redis(conn: Client, tmp_path: Path, 
                 compare(subscriber, ["ping"])
 
 
-def test_sunsubscribe_and_reset_end_only_what_they_name(conn: Client) -> None:
-    conn("subscribe a")
-    conn("ssubscribe a b")
-    assert list(conn("sunsubscribe")) == [(b"sunsubscribe", b"a", 1), (b"sunsubscribe", b"b", 0)]
-    assert list(conn("sunsubscribe")) == [(b"sunsubscribe", None, 0)]
+def test_sunsubscribe_and_reset_end_only_what_they_name(served, conn):
+    conn.output("subscribe a", "ssubscribe a b")
+    assert parse(conn.output("sunsubscribe")) == [[b"sunsubscribe", b"a", 1], [b"sunsubscribe", b"b", 0]]
+    assert conn("sunsubscribe") == [b"sunsubscribe", None, 0]
     conn("ssubscribe c")
-    other = conn.another()
+    other = served.connect()
     assert (other("pubsub channels"), other("pubsub shardchannels")) == ([b"a"], [b"c"])
     conn("reset")
     assert other("pubsub shardchannels") == []
 
 
-def test_special_names_mean_nothing_as_shard_channels(conn: Client) -> None:
-    subscriber, internal = conn.another(), []
-    conn.session.service.internal_channels[b"\0nodes"] = internal.append
-    subscriber("ssubscribe", "__keyspace@0__:k", b"\0nodes")
+def test_special_names_mean_nothing_as_shard_channels(served, conn):
+    subscriber, internal = served.connect(), []
+    served.service.internal_channels[b"\0nodes"] = internal.append
+    subscriber.output("ssubscribe __keyspace@0__:k \0nodes")
     conn("set k v")
-    assert heard(subscriber) == b""
-    conn.service.receive_published(b"\0nodes", b"from afar", 0, sharded=True)
-    assert (heard(subscriber).endswith(b"from afar\r\n"), internal) == (True, [])
+    assert subscriber.output() == b""
+    served.node.call(lambda: served.service.receive_published(b"\0nodes", b"from afar", 0, sharded=True))
+    assert (subscriber.output().endswith(b"from afar\r\n"), internal) == (True, [])
 
 
-def test_a_shard_channel_needs_the_permissions_of_its_key(conn: Client) -> None:
-    role = {"set": "role", "name": "web", "read": ["web:*"], "write": ["web:*"], "rights": []}
-    user = {"set": "user", "name": "bob", "roles": ["web"], "password": HASH}
-    conn.service.authenticator = made(known_users(role, user))
-    alice, bob = conn.another(), conn.another()
-    alice("auth", "alice", PASSWORD)
-    bob("auth", "bob", PASSWORD)
-    alice("ssubscribe web:a secret")
+def test_a_shard_channel_needs_the_permissions_of_its_key(secured):
+    secured.login("alice", "ssubscribe web:a secret")
+    bob = secured.bob(read=["web:*"], write=["web:*"])
     for command in "ssubscribe secret", "ssubscribe +switch-master", "spublish secret x":
         assert str(bob(command)).startswith("NOPERM")
     assert bob("pubsub shardchannels") == [b"web:a"]
@@ -112,14 +101,11 @@ def test_a_shard_channel_needs_the_permissions_of_its_key(conn: Client) -> None:
     assert bob("spublish web:a x") == 1
 
 
-def test_nothing_is_published_while_older_nodes_would_misdeliver_it() -> None:
-    with connected(8) as conn:
-        subscriber, sent = conn.another(), []
-        conn.service.publish = lambda *arguments, **options: sent.append(arguments)
-        subscriber("ssubscribe a")
-        errors = [conn("spublish a x"), conn("eval", SCRIPT, "0", "a")]
-        for command in ["multi"], ["eval", "return 1", "0"], ["spublish", "a", "x"]:
-            conn(*command)
-        errors.append(conn("exec")[1])
-        assert all("not supported until all nodes of the cluster are upgraded" in str(error) for error in errors)
-        assert (heard(subscriber), [each for each in sent if each[0] == b"a"]) == (b"", [])
+def test_nothing_is_published_while_older_nodes_would_misdeliver_it(serve, monkeypatch):
+    served = serve(version=8)
+    conn, subscriber, sent = served.connect(), served.connect("ssubscribe a"), []
+    monkeypatch.setattr(served.service, "publish", lambda *arguments, **options: sent.append(arguments))
+    errors = [conn("spublish a x"), conn("eval", SCRIPT, "0", "a")]
+    errors.append(conn.replies("multi", "eval return 0", "spublish a x", "exec")[-1][1])
+    assert all("not supported until all nodes of the cluster are upgraded" in str(error) for error in errors)
+    assert (subscriber.output(), [each for each in sent if each[0] == b"a"]) == (b"", [])
