@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Self
+from typing import Any, Self
 
+from fastkv.wire.resp import ReplyError, RespReader, encode_command
+
+RECEIVE_BYTES = 64 << 10
 TIMEOUT_S = 8.0
 """Longer than a node takes to report a failure."""
 
@@ -51,18 +54,17 @@ class RespClient:
     async def _request(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, command: Sequence[str]
     ) -> list[str]:
-        words = [word.encode() for word in command]
-        writer.write(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words))
-        return await _read_reply(reader)
+        writer.write(encode_command(command))
+        parser = RespReader()
+        while data := await reader.read(RECEIVE_BYTES):
+            if replies := parser.feed(data):
+                return _flatten(replies[0][0])
+        raise EOFError("the node has closed the connection")
 
 
-async def _read_reply(reader: asyncio.StreamReader) -> list[str]:
-    line = (await reader.readuntil(b"\r\n")).decode()
-    kind, text = line[0], line[1:-2]
-    if kind == "-":
-        raise RespError(text, may_be_done=text.startswith("UNCERTAIN"))
-    if kind == "*":
-        return [value for _ in range(int(text)) for value in await _read_reply(reader)]
-    if kind == "$":
-        return [] if int(text) < 0 else [(await reader.readexactly(int(text) + 2))[:-2].decode()]
-    return [text]
+def _flatten(reply: Any) -> list[str]:
+    if isinstance(reply, ReplyError):
+        raise RespError(str(reply), may_be_done=str(reply).startswith("UNCERTAIN"))
+    if reply is None or isinstance(reply, list):
+        return [value for each in reply or () for value in _flatten(each)]
+    return [reply.decode() if isinstance(reply, bytes) else str(reply)]

@@ -6,8 +6,9 @@ import socket
 
 from fastkv.loadgen.tls import TlsSocket
 from fastkv.wire.credentials import auth_arguments
+from fastkv.wire.resp import RespReader, encode_command
 
-LINE_LIMIT_BYTES = 1024
+RECEIVE_BYTES = 1024
 
 
 def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool, db: int = 0) -> None:
@@ -20,10 +21,12 @@ def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, st
 
 
 def _call(client: socket.socket | TlsSocket, *words: bytes) -> None:
-    client.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
-    line = b""
-    while not line.endswith(b"\n") and len(line) < LINE_LIMIT_BYTES and (more := client.recv(LINE_LIMIT_BYTES)):
-        line += more
-    if line != b"+OK\r\n":
-        reason = line[1:].decode(errors="replace").strip() or "connection closed"
-        raise ConnectionError(f"the server refused {words[0].decode()}: {reason}")
+    client.sendall(encode_command(words))
+    reader = RespReader()
+    reply: object = "connection closed"
+    while data := client.recv(RECEIVE_BYTES):
+        if replies := reader.feed(data):
+            reply = replies[0][0]
+            break
+    if reply != b"OK":
+        raise ConnectionError(f"the server refused {words[0].decode()}: {reply}")

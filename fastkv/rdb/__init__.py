@@ -1,6 +1,6 @@
 """Decodes values in Redis' RDB format, for `RESTORE` and `fastkv import`.
 
-* `cursor`: lengths and strings
+* `cursor`: lengths and strings; `kinds`: the kinds of records; `checksum`: the CRC-64
 * `values`: lists, hashes, sets, sorted sets and streams
 * `target`: the server for which values are encoded
 

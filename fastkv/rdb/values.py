@@ -10,7 +10,7 @@ group `"group", name, last delivered ID, entries read`, and for each of its cons
 last seen, time last active or -1` and any number of `"pending", group, consumer, ID, delivery time, \
 delivery count` |
 
-The decoders raise one of INVALID_DATA, or the cursor's errors. They do not detect duplicate elements.
+The decoders raise one of INVALID_DATA. They do not detect duplicate elements.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from functools import partial
 from itertools import islice
 
 from fastkv.rdb.cursor import Cursor, Unpacker
+from fastkv.rdb.kinds import END, EXPIRING_HASH, PACKED_EXPIRING_HASH, VALKEY_EXPIRING_HASH
 
 INVALID_DATA = (ValueError, IndexError, struct.error)
-END = 0xFF
 ZIPLIST_INTEGERS = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
 LENGTH_BOUNDARIES = (127, 16_383, 2_097_151, 268_435_455)
 LISTPACK_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
@@ -278,9 +278,9 @@ DECODERS: dict[int, tuple[str, Decoder]] = {
     9: ("hash", partial(_packed, _zipmap, 2)),
     13: ("hash", partial(_packed, _ziplist, 2)),
     16: ("hash", partial(_packed, _listpack, 2)),
-    22: ("hash", _valkey_expiring_hash),
-    24: ("hash", _expiring_hash),
-    25: ("hash", _packed_expiring_hash),
+    VALKEY_EXPIRING_HASH: ("hash", _valkey_expiring_hash),
+    EXPIRING_HASH: ("hash", _expiring_hash),
+    PACKED_EXPIRING_HASH: ("hash", _packed_expiring_hash),
     **{kind: ("stream", partial(_stream, version)) for version, kind in enumerate((15, 19, 21, 26, 27), 1)},
 }
 """The type and the decoder for each kind of record."""

@@ -34,6 +34,8 @@ from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
 
 from fastkv._core.redis.collection import open_head
+from fastkv.rdb import checksum
+from fastkv.rdb.kinds import AUX, DATABASE, DEADLINE_MS, END, EXPIRING_HASH, LIBRARY, VALKEY_EXPIRING_HASH
 
 cdef enum:
     CHUNK_BYTES = 64 << 10
@@ -48,30 +50,9 @@ cdef enum:
     SHORT_SIZES_VERSION = 14
     VALKEY_VERSION = 80
     STREAM_WITH_ACTIVE_TIMES = 21
-    VALKEY_EXPIRING_HASH = 22
-    EXPIRING_HASH = 24
-    LIBRARY = 245
-    AUX = 250
-    DEADLINE_MS = 252
-    DATABASE = 254
-    END = 255
 
 cdef bytes RECORD_KINDS = bytes([0, 1, 4, 2, 5, 19])        # by KeyType
-cdef uint64_t JONES = 0x95AC9329AC4BC9B5                    # the CRC-64 polynomial, in reflected form
-cdef uint64_t[256] crc_table
-
-
-cdef void fill_crc_table() noexcept:
-    cdef uint64_t crc
-    cdef int byte, _
-    for byte in range(256):
-        crc = byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (JONES if crc & 1 else 0)
-        crc_table[byte] = crc
-
-
-fill_crc_table()
+cdef uint64_t[256] crc_table = checksum.crc_table()
 
 
 def crc64(const uint8_t[::1] data not None, uint64_t crc=0):

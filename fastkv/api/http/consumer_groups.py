@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import io
 from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv.api.http.element_edits import script_error
-from fastkv.api.http.elements import json_fields, parse_reply
+from fastkv.api.http.elements import json_fields
 from fastkv.api.http.params import Params, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, read_error
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.results import Failure
+from fastkv.wire.resp import parse_reply
 
 PREFIX = b"/groups/"
 DEFAULT_LIMIT, MAX_LIMIT = 10, 100
@@ -40,22 +40,22 @@ def list_groups(context: Context, request: Request) -> None:
         elif reply.status != Status.OK or reply.payload.startswith(b"-"):
             request.fail(script_error(key, reply))
         else:
-            count, groups = parse_reply(io.BytesIO(reply.payload))
-            body = {"count": int(count), "groups": [_describe(*group) for group in groups]}
+            count, groups = parse_reply(reply.payload)
+            body = {"count": count, "groups": [_describe(*group) for group in groups]}
             request.respond_json(200, body, headers=NO_STORE)
 
     context.service.commands.read(request.caller, command, request.callback(done))
 
 
-def _describe(flat: list[Any], pending: list[list[bytes]]) -> dict[str, Any]:
+def _describe(flat: list[Any], pending: list[list[Any]]) -> dict[str, Any]:
     info = dict(zip(flat[::2], flat[1::2], strict=True))
     return {
         **json_fields(name=info[b"name"], last_delivered_id=info[b"last-delivered-id"]),
-        "consumers": int(info[b"consumers"]),
-        "lag": None if info[b"lag"] is None else int(info[b"lag"]),
-        "pending": int(info[b"pending"]),
+        "consumers": info[b"consumers"],
+        "lag": info[b"lag"],
+        "pending": info[b"pending"],
         "oldest_pending": [
-            {**json_fields(id=entry_id, consumer=consumer), "idle_ms": int(idle_ms), "deliveries": int(deliveries)}
+            {**json_fields(id=entry_id, consumer=consumer), "idle_ms": idle_ms, "deliveries": deliveries}
             for entry_id, consumer, idle_ms, deliveries in pending
         ],
     }

@@ -6,7 +6,6 @@ the first page, which therefore has the commands of every type; all but one pair
 
 from __future__ import annotations
 
-import io
 import math
 import re
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.results import Failure
+from fastkv.wire.resp import parse_reply
 
 PREFIX = b"/elements/"
 PARAMS = ("cursor", "limit", "consistency", "db")
@@ -98,7 +98,7 @@ class _PageRead:
 
     def _page(self, replies: list[bytes]) -> dict[str, Any]:
         """Return the response for the replies of the transaction."""
-        key_type = parse_reply(io.BytesIO(replies[0])).decode()
+        key_type = parse_reply(replies[0]).decode()
         if key_type == "none":
             raise key_not_found(self.key)
         if key_type not in self.types:
@@ -107,7 +107,7 @@ class _PageRead:
         at = 1 + 2 * self.types.index(key_type)
         if replies[at + 1].startswith(b"-"):    # an ID that is out of range
             invalid(_INVALID_CURSOR)
-        length, found = int(parse_reply(io.BytesIO(replies[at]))), parse_reply(io.BytesIO(replies[at + 1]))
+        length, found = parse_reply(replies[at]), parse_reply(replies[at + 1])
         elements, following = self._elements(key_type, length, found)
         cursor = f"{key_type}:{following}" if following else None
         page = {"type": key_type, "length": length, "elements": elements, "cursor": cursor}
@@ -140,16 +140,6 @@ def _shorten_scan(flat: list[bytes], cursor: int, limit: int) -> tuple[list[byte
     last = sorted(cursors)[limit - 1]
     kept = [cell for at, cell in enumerate(flat) if cursors[at // 2] <= last]
     return kept, last + 1 if len(kept) < len(flat) else cursor
-
-
-def parse_reply(stream: io.BytesIO) -> Any:
-    """Read a RESP2 value: a list for an array, None for a null string, and bytes for anything else."""
-    line = stream.readline()
-    if line == b"$-1\r\n":
-        return None
-    if line.startswith(b"*"):
-        return [parse_reply(stream) for _ in range(int(line[1:]))]
-    return stream.read(int(line[1:]) + 2)[:-2] if line.startswith(b"$") else line[1:-2]
 
 
 def _pairs(flat: list[bytes]) -> Iterator[tuple[bytes, bytes]]:

@@ -6,7 +6,7 @@
 * `charset`, `detect_format`: detect a file's encoding and format
 * `json_reader`: JSON Lines, plain objects and Consul exports; `etcd`: the output of `etcdctl`
 * `csv_format`: CSV; `cells`: escapes CSV cells for spreadsheets
-* `redis_source`: reads a running Redis; `rdb`, `rdb_encoding`, `rdb_collections`: read an RDB file
+* `redis_source`: reads a running Redis; `rdb`: reads an RDB file; `sync_stream`: receives one
 * `rdb_download`: receives the RDB file that a node writes
 * `append_only`: recognizes Redis' append-only files
 * `bulk_load`: writes the entries that differ from the store; `extra_keys`: handles the keys that only the store has

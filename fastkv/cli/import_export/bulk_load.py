@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Literal
 
-from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.conditional_puts import ConditionalPuts
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
@@ -21,6 +20,7 @@ from fastkv.cli.output import ProgressCallback
 from fastkv.client import AsyncClient, Item
 from fastkv.codec import PRIVATE_DB
 from fastkv.errors import PreconditionFailed, RequestError
+from fastkv.wire.resp import ReplyError
 from fastkv.wire.transactions import LONGEST_TTL_MS
 
 BATCH_ENTRIES = 1000

@@ -11,11 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 
-from fastkv.cli.import_export.collection_reader import PAGE_SIZES, CollectionReader, ReplyError, is_same_stream
+from fastkv.cli.import_export.collection_reader import PAGE_SIZES, CollectionReader, is_same_stream
 from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.import_export.resp_client import THREADS, RespClient
 from fastkv.client import Item
 from fastkv.errors import NotDone
+from fastkv.wire.resp import ReplyError
 
 KEEPS_CHANGING = (
     "it is too large for one request and changed during every attempt; pause its writers, or export a restored backup"

@@ -8,6 +8,7 @@ from itertools import zip_longest
 from typing import Any
 
 from fastkv.cli.import_export.elements import Elements, Row, parse_id
+from fastkv.wire.resp import Argument, ReplyError
 
 PAGE_SIZES = (1000, 10_000, 50_000)
 """The elements per request in each attempt. A collection that keeps changing can be read only in a single request."""
@@ -20,12 +21,6 @@ for i = 1, #page[2], 2 do
 end
 return {page[1], page[2], deadlines}
 """
-
-Argument = bytes | str | int
-
-
-class ReplyError(Exception):
-    """The server's error reply."""
 
 
 class _GroupChanged(Exception):

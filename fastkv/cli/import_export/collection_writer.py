@@ -15,12 +15,13 @@ from itertools import chain
 from xxhash import xxh3_128_intdigest
 
 from fastkv.cli.import_export.collection_commands import add_commands, stream_commands
-from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
+from fastkv.cli.import_export.collection_reader import CollectionReader
 from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements, Row
 from fastkv.cli.import_export.records import Entry
-from fastkv.cli.import_export.resp_client import Command, Connection, Interrupted, RespClient
+from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.codec import MAX_KEY_BYTES
 from fastkv.errors import PreconditionFailed
+from fastkv.wire.resp import Command, ReplyError
 
 TEMPORARY_TTL_MS = 600_000
 """Renewed by every request, so only the temporary key of a killed import expires."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.records import Refused
 from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.output import escape_bytes
+from fastkv.wire.resp import ReplyError
 
 
 def load_library(client: RespClient, source: bytes) -> Refused | None:

@@ -17,24 +17,17 @@ from typing import BinaryIO
 
 from fastkv.cli.import_export import append_only
 from fastkv.cli.import_export.elements import Elements
-from fastkv.cli.import_export.rdb_collections import DECODERS, PRODUCERS, UNOWNED
-from fastkv.cli.import_export.rdb_encoding import Cursor
-from fastkv.cli.import_export.records import (
-    BadImportError,
-    Entry,
-    Refused,
-    incomplete,
-    refused_key,
-)
-from fastkv.rdb.values import INVALID_DATA
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
+from fastkv.rdb import kinds
+from fastkv.rdb.checksum import checksum
+from fastkv.rdb.cursor import Corrupt, Cursor, Truncated
+from fastkv.rdb.values import DECODERS, INVALID_DATA, PRODUCERS, UNOWNED
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
 HEADER_BYTES = 9
 FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
-STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
-MODULE_VALUE, SLOT_INFO, LIBRARY, MODULE_AUX, AUX = 7, 244, 245, 247, 250
 MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
 IMPORT_VIA_REDIS = "load it into a Redis server and import from that server's URL"
 
@@ -59,7 +52,7 @@ def _module(cursor: Cursor) -> str:
     module_id = cursor.length()     # nine characters of 6 bits, and a version of 10 bits
     while kind := cursor.length():
         if kind > len(fields):
-            raise cursor.corruption_error("unknown module field type")
+            raise Corrupt("unknown module field type")
         fields[kind - 1](cursor)
     return "".join(MODULE_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
 
@@ -95,12 +88,17 @@ def read_rdb(
     also yields the expired keys, as a replica needs them. `on_library` receives the source of each function library.
     """
     cursor = Cursor(file)
-    header = cursor.read(HEADER_BYTES)
-    yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library)
-    if header >= FIRST_WITH_CHECKSUM:
-        computed = cursor.checksum() if verify else 0
-        if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
-            raise cursor.corruption_error("checksum mismatch")
+    try:
+        header = cursor.read(HEADER_BYTES)
+        yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library)
+        if header >= FIRST_WITH_CHECKSUM:
+            computed = checksum(file) if verify else 0
+            if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
+                raise Corrupt("checksum mismatch")
+    except Truncated:
+        raise BadImportError("the file is truncated: it was not completely written or copied") from None
+    except Corrupt as error:
+        raise BadImportError(f"the file is corrupt before byte {file.tell():,}: {error}") from None
     if cursor.left_bytes and not (cursor.left_bytes == END_MARK_BYTES and cursor.read(END_MARK_BYTES).isalnum()):
         raise BadImportError(f"unexpected data after the last key, as in an append-only file. {append_only.REMEDY}")
 
@@ -110,20 +108,20 @@ def _entries(
 ) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
-    while (kind := cursor.read(1)[0]) != END:
+    while (kind := cursor.byte()) != kinds.END:
         if kind in METADATA_RECORDS:
             METADATA_RECORDS[kind](cursor)
-        elif kind in (SLOT_INFO, AUX):
+        elif kind in (kinds.SLOT_INFO, kinds.AUX):
             if (error := _incompleteness(cursor, kind)) and not partial:
                 raise error
-        elif kind == LIBRARY:
+        elif kind == kinds.LIBRARY:
             on_library(cursor.string())
-        elif kind == MODULE_AUX:
+        elif kind == kinds.MODULE_AUX:
             notes.append(f"the data of the Redis module {_module(cursor)!r}, such as its indexes, is not imported")
-        elif kind == DATABASE:
+        elif kind == kinds.DATABASE:
             database = cursor.length()
-        elif kind in (DEADLINE_MS, DEADLINE_S):
-            deadline_s = cursor.number(8) / 1000 if kind == DEADLINE_MS else cursor.number(4)
+        elif kind in (kinds.DEADLINE_MS, kinds.DEADLINE_S):
+            deadline_s = cursor.number(8) / 1000 if kind == kinds.DEADLINE_MS else cursor.number(4)
         else:
             number += 1
             ttl_s = None if deadline_s is None else deadline_s - time.time()
@@ -135,7 +133,7 @@ def _entries(
 
 def _incompleteness(cursor: Cursor, kind: int) -> BadImportError | None:
     """Read a record that describes the file. Return an error if it shows that the file has only part of the data."""
-    if kind == SLOT_INFO:
+    if kind == kinds.SLOT_INFO:
         _row(_length, _length, _length)(cursor)
     else:
         name, value = cursor.string(), cursor.string()
@@ -147,12 +145,12 @@ def _incompleteness(cursor: Cursor, kind: int) -> BadImportError | None:
 
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:
-    if kind not in DECODERS and kind not in (STRING, MODULE_VALUE):
+    if kind not in DECODERS and kind not in (kinds.STRING, kinds.MODULE_VALUE):
         raise BadImportError(f"unknown RDB record type {kind}. If the file is not corrupt, {IMPORT_VIA_REDIS}")
     key = cursor.string()
-    if kind == STRING:
+    if kind == kinds.STRING:
         return Entry(number, key, cursor.string(), ttl_s, db=database)
-    if kind == MODULE_VALUE:
+    if kind == kinds.MODULE_VALUE:
         _module(cursor)
         return refused_key(number, key, "the value belongs to a Redis module, which fastkv does not support", database)
     name, decode = DECODERS[kind]
@@ -163,11 +161,13 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
                 if row[0] in (UNOWNED, PRODUCERS):
                     unsupported.add(row[0])
                 else:
-                    elements.extend([row])
+                    elements.extend([row[:3] if row[0] == b"consumer" else row])        # without its times
         else:
             elements.extend(decode(cursor))
+    except Corrupt:
+        raise
     except INVALID_DATA as error:
-        raise cursor.corruption_error(f"invalid {name} ({error})") from None
+        raise Corrupt(f"invalid {name} ({error})") from None
     if UNOWNED in unsupported:
         return refused_key(number, key, "the stream has pending entries without a consumer; claim them first", database)
     if not elements.chunk_count:

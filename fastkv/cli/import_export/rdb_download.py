@@ -7,12 +7,12 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import BinaryIO, NamedTuple
 
-from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.errors import FastKVError, PermissionDenied, Unauthenticated, Unavailable, Unsupported
 from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.cursor import Cursor
 from fastkv.rdb.target import VALKEY
+from fastkv.wire.resp import ReplyError
 
 TAIL_BYTES = 256
 """The end of the file, which contains the summary."""

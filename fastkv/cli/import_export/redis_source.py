@@ -27,7 +27,7 @@ from fastkv.cli.import_export.records import (
     refused_key,
 )
 from fastkv.cli.import_export.redis_url import RedisUrl, parse_url
-from fastkv.cli.import_export.resp_client import Command, encode_command
+from fastkv.wire.resp import Command, encode_command
 
 SCAN_COUNT = 1000
 SMALL_ELEMENTS = 100

@@ -8,19 +8,18 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import lru_cache
 from typing import Any, Self, TypeVar
 
 from fastkv.cli.client_factory import client_tls, credentials
-from fastkv.cli.import_export.collection_reader import Argument, ReplyError
+from fastkv.cli.import_export.sync_stream import SyncStream
 from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
 from fastkv.wire.credentials import auth_arguments
+from fastkv.wire.resp import Argument, Command, ReplyError, RespReader, encode_command
 
 T = TypeVar("T")
-Command = Sequence[Argument]
 
 THREADS = 16
 MAX_ATTEMPTS = 8
@@ -40,50 +39,16 @@ class RateLimited(Interrupted):
     """A request exceeded a rate limit, and was not executed."""
 
 
-class Encoded(bytes):
-    """The last arguments of a command, in RESP.
-
-    A thread that sends a long command would otherwise compete with its caller for the interpreter to encode it, while
-    the cluster is idle.
-    """
-
-    word_count: int
-
-
-def encode_arguments(words: Sequence[bytes]) -> Encoded:
-    """Encode arguments in advance."""
-    lines = [*words, *words, b""]
-    lines[:-1:2], lines[1::2] = map(_string_header, map(len, words)), words
-    encoded = Encoded(b"\r\n".join(lines))
-    encoded.word_count = len(words)
-    return encoded
-
-
-def encode_command(command: Command) -> bytes:
-    """Encode a command in RESP."""
-    count, rest = len(command), b""
-    if isinstance(last := command[-1], Encoded):
-        command, count, rest = command[:-1], count - 1 + last.word_count, last
-    words = [word if isinstance(word, bytes) else str(word).encode() for word in command]
-    return b"".join([b"*%d\r\n" % count, *[b"$%d\r\n%b\r\n" % (len(word), word) for word in words], rest])
-
-
-@lru_cache(maxsize=4096)
-def _string_header(nbytes: int) -> bytes:
-    return b"$%d" % nbytes
-
-
 class Connection:
     """A connection to one database of one node."""
 
     def __init__(self, stream: socket.socket) -> None:
         self._socket = stream
-        self._input = stream.makefile("rb")
+        self._reader = RespReader()
         self.db = 0
 
     def close(self) -> None:
         """Close the socket."""
-        self._input.close()
         self._socket.close()
 
     def call(self, *command: Argument) -> Any:
@@ -111,50 +76,31 @@ class Connection:
     def sync(self) -> Iterator[bytes]:
         """Yield an RDB file of all keys. The node then closes the connection. Raises ReplyError or Interrupted."""
         self.call("REPLCONF", "capa", "eof", "rdb-only", 1)
+        stream = SyncStream(self._receive)
         try:
-            self._socket.sendall(b"*1\r\n$4\r\nSYNC\r\n")
-            while (line := self._input.readline()) == b"\n":       # the node is preparing the file
-                continue
-            if line.startswith(b"-"):
-                _raise_errors([ReplyError(line[1:-2].decode(errors="replace"))])
-            if not line.startswith(b"$EOF:"):
-                raise ConnectionError("the node closed the connection")
+            self._socket.sendall(encode_command(["SYNC"]))
+            if (line := stream.read_line()).startswith(b"-"):
+                _raise_errors([ReplyError(line[1:].decode(errors="replace"))])
             self._socket.settimeout(TRANSFER_TIMEOUT_S)     # it reads a long stream once before it sends any of it
-            mark, held = line[5:-2], b""
-            while held != mark:
-                if not (received := self._input.read1(CHUNK_BYTES)):
-                    raise ConnectionError("the node closed the connection")
-                held += received
-                yield held[: -len(mark)]
-                held = held[-len(mark) :]
+            yield from stream.read_file(line)
         except OSError as error:
             raise Interrupted(str(error)) from None
 
     def _pipeline(self, commands: Sequence[Command]) -> list[Any]:
+        replies: list[Any] = []
         try:
             self._socket.sendall(b"".join(map(encode_command, commands)))
-            replies = [self._read() for _ in commands]
+            while len(replies) < len(commands):
+                replies += [reply for reply, _ in self._reader.feed(self._receive())]
         except OSError as error:
             raise Interrupted(str(error)) from None
         _raise_errors(replies)
         return replies
 
-    def _read(self) -> Any:
-        line = self._input.readline()
-        kind, text = line[:1], line[1:-2]
-        if not line.endswith(b"\r\n") or kind not in b"+-:$*":
+    def _receive(self) -> bytes:
+        if not (data := self._socket.recv(CHUNK_BYTES)):
             raise ConnectionError("the node closed the connection")
-        if kind in b"+-":
-            return text if kind == b"+" else ReplyError(text.decode(errors="replace"))
-        number = int(text)
-        if kind == b":" or number < 0:
-            return number if kind == b":" else None
-        if kind == b"*":
-            return [self._read() for _ in range(number)]
-        data = self._input.read(number + 2)
-        if len(data) < number + 2:
-            raise ConnectionError("the node closed the connection")
-        return data[:-2]
+        return data
 
 
 def _raise_errors(replies: list[Any]) -> None:

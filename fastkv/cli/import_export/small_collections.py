@@ -7,7 +7,8 @@ from concurrent.futures import Future
 
 from fastkv.cli.import_export.collection_commands import add_command, has_deadlines
 from fastkv.cli.import_export.records import Entry
-from fastkv.cli.import_export.resp_client import RespClient, encode_arguments
+from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.wire.resp import encode_arguments
 
 NO_DEADLINE, NEW, DIFFERENT = -1, -2, -3
 """The results for a collection. Any other is the TTL, in milliseconds, of a stored key with the same elements."""

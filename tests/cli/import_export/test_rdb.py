@@ -13,9 +13,10 @@ from pathlib import Path
 import pytest
 from redis import ResponseError
 
-from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
+from fastkv.cli.import_export.collection_reader import CollectionReader
 from fastkv.cli.import_export.rdb import read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
+from fastkv.wire.resp import ReplyError
 from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
 from tests.e2e.redis_collections import raw_redis
 from tests.framework.cluster import eventually

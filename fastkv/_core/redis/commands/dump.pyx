@@ -29,10 +29,8 @@ from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 from fastkv._core.redis.payload import PayloadCursor
 from fastkv._core.redis.rdb_writer import RdbWriter
+from fastkv.rdb.kinds import STRING, VALKEY_EXPIRING_HASH as VALKEY_KIND
 from fastkv.rdb.values import DECODERS, INVALID_DATA
-
-cdef enum:
-    VALKEY_KIND = 22                # the first that is only Valkey's; the later ones are only Redis'
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
 cdef dict KEY_TYPES = {
@@ -165,7 +163,7 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
     kind = cursor.number(1)
     if kind in UNSUPPORTED:
         raise unsupported(kind)
-    if kind == 0:
+    if kind == STRING:
         text = cursor.string()
         c.put(key, 0, borrow(text), lease)
         return require(not cursor.left_bytes)

@@ -28,6 +28,7 @@ from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS, INVALID_NAME
 from fastkv._core.redis.payload import PayloadCursor
 from fastkv._core.redis.rdb_writer import RdbWriter
+from fastkv.rdb import kinds
 
 SOURCE_PREFIX = b"\xff\xffl"
 
@@ -35,7 +36,6 @@ cdef enum:
     MAX_TOTAL_BYTES = 16 << 20
     MAX_NAME_BYTES = 1024
     MAX_MATCH_STEPS = 100_000
-    LIBRARY_RECORD = 245
 
 cdef bytes CATALOG_KEY = b"\xff\xffc", FUNCTION_PREFIX = b"\xff\xfff", NOT_FOUND = b"ERR Function not found"
 cdef tuple HELP = (
@@ -244,7 +244,7 @@ cdef dict decode_libraries(Context c, bytes payload):
     """Return the sources in the payload of FUNCTION DUMP, by name."""
     cursor, sources = PayloadCursor(c, payload), {}
     while cursor.left_bytes:
-        if cursor.number(1) != LIBRARY_RECORD:
+        if cursor.number(1) != kinds.LIBRARY:
             raise ReplyError(b"ERR given type is not a function")
         try:
             source = cursor.string()

@@ -3,7 +3,7 @@
 * `command`: connects the parts; `errors`: why following stops or starts over; `progress`: shows the phase and the lag
 * `server`, `primary`: the Redis; `link`: receives its snapshot, and its stream into a `spool`
 * `observer`: keeps Redis from relying on the link as on a replica
-* `snapshot`, `stream_parser`, `translator`: turn those into writes; `functions`: copies function libraries
+* `snapshot`, `translator`: turn those into writes; `functions`: copies function libraries
 * `target`: applies writes exactly once, together with the position in the stream
 * `deadlines`: keeps keys from expiring before Redis deletes them
 * `follower`: the loop that loads and applies; `cutover`: ends it; `handover`: between their processes

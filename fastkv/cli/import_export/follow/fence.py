@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
-from fastkv.cli.import_export.collection_reader import Argument, ReplyError
 from fastkv.cli.import_export.follow.errors import Disconnected, FollowError
 from fastkv.cli.import_export.follow.primary import Primary
 from fastkv.cli.import_export.follow.sentinels import PERMISSIONS, Announcement, Sentinel, find_sentinels
 from fastkv.cli.import_export.follow.server import Server, list_replicas
 from fastkv.client.addresses import Address
+from fastkv.wire.resp import Argument, ReplyError
 
 PAUSE_MS = 365 * 86_400_000
 

@@ -22,9 +22,9 @@ from fastkv.cli.import_export.follow.link import Link
 from fastkv.cli.import_export.follow.primary import Position, Primary
 from fastkv.cli.import_export.follow.progress import Progress
 from fastkv.cli.import_export.follow.snapshot import load_snapshot
-from fastkv.cli.import_export.follow.stream_parser import StreamParser
 from fastkv.cli.import_export.follow.target import State, Target, Write, describe
 from fastkv.cli.import_export.follow.translator import Change, Translator
+from fastkv.wire.resp import InvalidResp, RespReader
 
 BATCH_BYTES = 128 << 10
 MAX_TRANSACTION_BYTES = 4 << 20
@@ -82,7 +82,7 @@ class Follower:
                 while offset < end.offset or link.replication_id != end.replication_id:
                     if time.monotonic() > deadline_s:
                         raise NeedsSnapshot("timed out")
-                    for command, offset in stream.parser.feed(link.read(BATCH_BYTES, WAIT_S)):
+                    for command, offset in stream.read(WAIT_S):
                         change = stream.translator.translate(command, offset)
                         if change.has_effect:
                             return True
@@ -97,7 +97,7 @@ class Follower:
         stream = self._stream
         assert stream is not None
         pending = stream.pending
-        for command, offset in stream.parser.feed(stream.link.read(BATCH_BYTES, wait_s)):
+        for command, offset in stream.read(wait_s):
             try:
                 change = stream.translator.translate(command, offset)
             except Unsupported as cause:
@@ -185,6 +185,13 @@ class _Stream:
 
     def __init__(self, link: Link, state: State, choice: DatabaseChoice) -> None:
         self.link = link
-        self.parser = StreamParser(state.offset)
+        self._reader = RespReader(state.offset, only_commands=True)
         self.translator = Translator(choice, state.selected_db)
         self.pending: list[Change] = []
+
+    def read(self, wait_s: float) -> list[tuple[list[bytes], int]]:
+        """Return the next commands, each with the offset of its end."""
+        try:
+            return self._reader.feed(self.link.read(BATCH_BYTES, wait_s))
+        except InvalidResp as error:
+            raise FollowError(f"invalid replication stream: {error}") from None

@@ -7,10 +7,9 @@ from collections.abc import Iterator, Sequence
 from io import BytesIO
 
 from fastkv.cli.import_export.follow.target import Target
-from fastkv.rdb.cursor import Cursor
+from fastkv.rdb.cursor import FOOTER_BYTES, Cursor
 
 NAME = re.compile(rb"""\bname=["']?(\w+)""", re.IGNORECASE)
-PAYLOAD_FOOTER_BYTES = 10
 
 
 def apply_function(target: Target, arguments: Sequence[bytes]) -> None:
@@ -50,6 +49,6 @@ def _record(target: Target, sources: Sequence[bytes]) -> None:
 def _sources(payload: bytes) -> Iterator[bytes]:
     """Yield the libraries in the result of FUNCTION DUMP."""
     cursor = Cursor(BytesIO(payload))
-    while cursor.left_bytes > PAYLOAD_FOOTER_BYTES:
+    while cursor.left_bytes > FOOTER_BYTES:
         cursor.number(1)        # the type of the record
         yield cursor.string()

@@ -17,10 +17,10 @@ from fastkv.cli.import_export.follow.primary import Position, Primary
 from fastkv.cli.import_export.follow.progress import Progress
 from fastkv.cli.import_export.follow.server import BUSY
 from fastkv.cli.import_export.follow.spool import Spool
-from fastkv.cli.import_export.resp_client import encode_command
+from fastkv.cli.import_export.sync_stream import SyncStream
+from fastkv.wire.resp import InvalidResp, encode_command
 
 RECEIVE_BYTES = 1 << 20
-MAX_LINE_BYTES = 4096
 MAX_SNAPSHOT_ATTEMPTS = 5
 """Each makes Redis fork."""
 POLL_S = 0.05
@@ -85,7 +85,10 @@ class Link:
                 try:
                     self._observer.check()
                     with self._primary.replication_socket() as stream:
-                        self._replicate(_Socket(stream, self._closed))
+                        try:
+                            self._replicate(_Socket(stream, self._closed))
+                        except InvalidResp as error:
+                            raise FollowError(f"{self._primary.name} sent no snapshot: {error}; see its log") from None
                 except Disconnected as error:
                     if self._received is None and self._snapshot_attempts == MAX_SNAPSHOT_ATTEMPTS:
                         attempts = f"{MAX_SNAPSHOT_ATTEMPTS} attempts"
@@ -120,12 +123,8 @@ class Link:
         self._receive_stream(stream)
 
     def _receive_snapshot(self, stream: _Socket) -> None:
-        header = stream.read_line()
-        if not header.startswith(b"$"):
-            raise FollowError(f"{self._primary.name} sent no snapshot: {header.decode(errors='replace')}; see its log")
         self._snapshot.truncate(self._snapshot.seek(0))
-        is_diskless = header.startswith(b"$EOF:")
-        for data in stream.read_until(header[5:]) if is_diskless else stream.read_exactly(int(header[1:])):
+        for data in stream.read_file(stream.read_line()):
             _store(self._snapshot.write, data)
             self._progress.snapshot_bytes = self._snapshot.tell()
 
@@ -157,26 +156,24 @@ def _store(write: Callable[[bytes], object], data: bytes) -> None:
         raise FollowError(f"cannot buffer Redis' data in {where}: {error}; set TMPDIR to a larger disk") from None
 
 
-class _Socket:
-    """Reads the parts of the replication protocol. Methods raise OSError if the connection fails or is closed."""
+class _Socket(SyncStream):
+    """A replica's connection. Methods raise OSError if the connection fails or is closed."""
 
     def __init__(self, stream: socket.socket, closed: threading.Event) -> None:
+        super().__init__(self._wait_for_bytes)
         self._socket = stream
         self._closed = closed
-        self._unread = b""
         self._received_s = time.monotonic()
         stream.settimeout(POLL_S)
 
     def send(self, *command: str | int) -> None:
         self._socket.sendall(encode_command(command))
 
-    def poll(self) -> bytes:
+    def _wait_for_bytes(self) -> bytes:
         """Return the bytes that arrive within POLL_S."""
         if self._closed.is_set():
             raise ConnectionError("the link was closed")
-        data, self._unread = self._unread, b""
-        if data:
-            return data
+        data = b""
         with suppress(TimeoutError):
             if not (data := self._socket.recv(RECEIVE_BYTES)):
                 raise ConnectionError("Redis closed the connection")
@@ -184,28 +181,3 @@ class _Socket:
         if time.monotonic() > self._received_s + SILENCE_S:
             raise TimeoutError(f"timed out: Redis sent nothing for {SILENCE_S:g} s")
         return data
-
-    def read_line(self) -> bytes:
-        """Return the next line, without the newlines that keep the connection alive."""
-        data = b""
-        while b"\r\n" not in data:
-            if len(data) > MAX_LINE_BYTES:
-                raise FollowError(f"invalid reply to PSYNC: {data[:60]!r}")
-            data = (data + self.poll()).lstrip(b"\n")
-        line, _, self._unread = data.partition(b"\r\n")
-        return line
-
-    def read_exactly(self, nbytes: int) -> Iterator[bytes]:
-        while nbytes:
-            data = self.poll()
-            data, self._unread = data[:nbytes], data[nbytes:]
-            nbytes -= len(data)
-            yield data
-
-    def read_until(self, mark: bytes) -> Iterator[bytes]:
-        data = b""
-        while mark not in data:
-            yield data[: -len(mark)]
-            data = data[-len(mark) :] + self.poll()
-        data, _, self._unread = data.partition(mark)
-        yield data

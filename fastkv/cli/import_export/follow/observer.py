@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.follow.errors import Disconnected, FollowError
 from fastkv.cli.import_export.follow.server import Server, list_replicas
+from fastkv.wire.resp import ReplyError
 
 USUAL_MIN_REPLICAS = 1, 10
 """`min-replicas-to-write` and `min-replicas-max-lag`, if they are in use but the user may not read them."""

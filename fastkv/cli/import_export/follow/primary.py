@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
-from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.follow.errors import FollowError
 from fastkv.cli.import_export.follow.server import Server
+from fastkv.wire.resp import ReplyError
 
 
 class Position(NamedTuple):

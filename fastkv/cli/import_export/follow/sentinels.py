@@ -10,10 +10,10 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 
-from fastkv.cli.import_export.collection_reader import Argument, ReplyError
 from fastkv.cli.import_export.follow.errors import Disconnected, FollowError
 from fastkv.cli.import_export.follow.server import Server
 from fastkv.client.addresses import Address
+from fastkv.wire.resp import Argument, ReplyError
 
 CHANNEL = "__sentinel__:hello"
 """Each Sentinel subscribes to it on the primary, and announces itself there every two seconds."""

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from fastkv.cli.import_export.collection_reader import Argument, ReplyError
 from fastkv.cli.import_export.follow.errors import Disconnected, FollowError
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.cli.import_export.redis_url import RedisUrl
 from fastkv.client.addresses import Address
+from fastkv.wire.resp import Argument, ReplyError
 
 BUSY = ("LOADING", "BUSY", "NOMASTERLINK", "MASTERDOWN")
 """The errors with which Redis asks to retry later."""

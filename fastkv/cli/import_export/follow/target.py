@@ -16,7 +16,6 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any, Literal, NamedTuple
 
-from fastkv.cli.import_export.collection_reader import Argument, ReplyError
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow.errors import (
     LOAD_AGAIN,
@@ -29,10 +28,11 @@ from fastkv.cli.import_export.follow.errors import (
 )
 from fastkv.cli.import_export.follow.sentinels import Announcement
 from fastkv.cli.import_export.records import name_key
-from fastkv.cli.import_export.resp_client import Encoded, RespClient, encode_arguments
+from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.output import escape_bytes
 from fastkv.codec import PRIVATE_DB
 from fastkv.errors import NotDone, OutcomeUnknown
+from fastkv.wire.resp import Argument, Encoded, ReplyError, encode_arguments
 
 STATE_KEY = b"fastkv/import/follow"
 PAGE_KEYS = 1000

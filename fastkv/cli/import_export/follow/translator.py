@@ -17,6 +17,7 @@ from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow.deadlines import FIELD_HOLD_MS, held, held_field
 from fastkv.cli.import_export.follow.errors import Unsupported
 from fastkv.cli.import_export.follow.target import DELIVER, EXPIRE_FIELDS_IF, MAX_WORDS, Write
+from fastkv.rdb import kinds
 from fastkv.rdb.cursor import Cursor
 from fastkv.rdb.values import DECODERS
 
@@ -24,7 +25,7 @@ Commands = Sequence[Sequence[bytes]]
 
 IGNORED = {b"PING", b"REPLCONF", b"PUBLISH", b"SPUBLISH", b"SCRIPT"}
 """These change no key. Subscribers stay on Redis until the cutover."""
-EXPIRING_HASHES = (22, 24, 25)
+EXPIRING_HASHES = (kinds.VALKEY_EXPIRING_HASH, kinds.EXPIRING_HASH, kinds.PACKED_EXPIRING_HASH)
 """The first byte of their payloads."""
 TIME_OPTIONS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """The unit in milliseconds, and whether the time is relative. Only Redis before 7.0 replicates relative times."""
