@@ -20,7 +20,7 @@ from tests.cli.import_export.following import PATIENCE_S, Import, Source, everyt
 from tests.e2e.redis_collections import DEADLINE_MS, fill, raw_redis
 from tests.framework.cluster import Node, eventually
 from tests.redis.queues.cluster import queue_cluster
-from tests.redis.queues.forwarder import forwarding
+from tests.redis.queues.forwarder import Forwarder
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
 long = pytest.mark.long
@@ -287,7 +287,7 @@ def counting(source: Source) -> Iterator[None]:
 
 
 def test_a_lost_reply_and_a_killed_command_repeat_nothing(node: Node, source: Source) -> None:
-    with counting(source), forwarding([node.raft_port]) as forwarder:
+    with counting(source), Forwarder([node.raft_port]) as forwarder:
         with Import(f"127.0.0.1:{forwarder.port}", source.url, "--follow") as follower:
             follower.catch_up(source, node)
             forwarder.intercept(rb"INCR.*applied", lambda: None)
