@@ -74,12 +74,8 @@ def test_a_dead_node_gets_its_scripts_back(cluster: Cluster, nodes: list[redis.R
         with redis.Redis(port=lost.raft_port) as restarted:
             eventually(lambda: restarted.script_exists(sha) == [True], within_s=PATIENCE_S, what="the script")
             assert restarted.evalsha(sha, 0) == b"shared"
-
-            def is_flushed() -> bool:       # the peers do not confirm a flush, so one may miss it or undo it
-                restarted.script_flush()
-                return client.script_exists(sha) == [False]
-
-            eventually(is_flushed, within_s=PATIENCE_S, what="the flush")
+            restarted.script_flush()
+            eventually(lambda: client.script_exists(sha) == [False], within_s=PATIENCE_S, what="the flush")
 
 
 def test_the_sentinel_port_identifies_as_a_sentinel(tmp_path: Path) -> None:

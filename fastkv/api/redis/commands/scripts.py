@@ -14,6 +14,7 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.session import Session
+from fastkv.wire.peer_requests import DeliverMessages
 
 CHANNEL = b"\0scripts"
 """The internal channel on which nodes share loaded scripts."""
@@ -44,6 +45,7 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     session.service.commands.scripts.flush()
     session.clients.share(FLUSH_CHANNEL, b"")
+    await session.service.peers.ask_all(DeliverMessages())      # or a node could fetch a script back from a slower one
     return OK
 
 
