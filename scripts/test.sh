@@ -8,9 +8,9 @@
 #                       three real nodes with a killed leader. Installs no system package and needs no root
 #   --quick             the short tier without type checks and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
-#                       the executed README and quick start, and samples of crash points and boundary arguments.
+#                       the executed README and quick start, the previous release, and a sample of the long tests.
 #                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
-#                       3.5 and Redis clients from Debian 13, and Redis 7.4 and Kubernetes with micromamba, into
+#                       3.5 and Redis clients from Debian 13, and newer Redis and Kubernetes with micromamba, into
 #                       ~/.cache/fastkv, unless they are on PATH or FASTKV_KUBERNETES_BIN has Kubernetes' programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
@@ -150,11 +150,11 @@ provide_program() {
 PATH=$PATH:$cache/bin
 if selected integration; then
     provide_program helm kubernetes-helm=4
+    # Redis 7.4 is the reference, except for newer commands, and for other servers' own forms of stored data.
     provide_program redis-server-7.4 redis-server=7.4 redis-server
+    provide_program redis-server-8.8 redis-server=8.8 redis-server
 fi
 if selected long; then
-    # Redis 7.4 is the reference, except for newer commands, and for these two servers' own forms of stored data.
-    provide_program redis-server-8.8 redis-server=8.8 redis-server
     provide_program valkey-server-9.1 valkey-server=9.1 valkey-server
     provide_program weed seaweedfs
     provide_program rclone rclone
@@ -215,11 +215,6 @@ run_pytest() {
 
 # -- the steps -----------------------------------------------------------------------------------------------------------
 
-if selected integration; then # tests with clusters share them, and spend much of their time waiting
-    parallel=(-n "$(($(nproc) + 1))" --dist loadgroup)
-else # loadgroup takes quadratic time in the number of tests
-    parallel=(-n "$(nproc)" --dist worksteal)
-fi
 chosen="not interpreted"
 [[ $quick == false ]] || chosen="$chosen and not e2e"
 
@@ -228,6 +223,23 @@ lint() {
     step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/{fastkv,healthcheck} \
         deploy/helm/fastkv/files/*.sh
     step "tidy" python scripts/tidy.py
+}
+
+short_tests() {
+    local tiers=(short)
+    run_pytest -n "$(nproc)" --dist worksteal -m "$chosen"
+}
+
+# These share clusters, and spend much of their time waiting. loadgroup takes quadratic time in the number of tests.
+slow_tests() {
+    local tiers=("${tiers[@]/short/integration}")
+    run_pytest -n "$(($(nproc) + 1))" --dist loadgroup -m "$chosen and not alone"
+}
+
+quiet_tests() {
+    local files
+    mapfile -t files < <(grep -rl --include='test_*.py' 'mark\.alone' tests)
+    run_pytest -m alone "${files[@]}"
 }
 
 # Tests that patch a module which mypyc compiles, and so need its source.
@@ -265,7 +277,6 @@ on_debug_build() (
 )
 
 background_steps() {
-    ! selected short || step "cython-lint" cython-lint fastkv
     if selected short && [[ $quick == false ]]; then
         step "mypy" mypy
         step "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
@@ -273,12 +284,10 @@ background_steps() {
     fi
     step "tests on interpreted sources" interpreted_tests tests
     if selected integration; then
+        step "build of the previous release" python -m tests.fixtures.checkouts
+        step "cython-lint" cython-lint fastkv
         step "branch coverage of Raft" raft_coverage
         step "client tests without extension modules" pure_client_tests
-    fi
-    if selected integration && ! selected long; then # which runs them with the other tests
-        step "crash points" run_pytest --tier=long -p no:cacheprovider \
-            tests/faults/test_crash_points.py::test_a_single_node_keeps_acknowledged_writes_at_every_crash_point
     fi
     if selected long; then
         step "debug build" build_for_debugging
@@ -294,13 +303,12 @@ if [[ ${#paths[@]} -gt 0 ]]; then
 else
     ! selected short || lint
     in_background background_steps
-    step "tests" run_pytest "${parallel[@]}" -m "$chosen and not alone"
+    ! selected short || step "short tests" short_tests
+    ! selected integration || step "slow tests" slow_tests
     finish_background
-    if selected long; then
-        step "tests that need a quiet machine" run_pytest -m alone
-        step "core and storage on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage \
-            --ignore tests/storage/postgres
-    fi
+    ! selected integration || step "tests that need a quiet machine" quiet_tests
+    ! selected long || step "core and storage on the debug build" on_debug_build run_pytest -n "$(nproc)" \
+        --dist worksteal tests/core tests/storage --ignore tests/storage/postgres
 fi
 
 [[ ! -s $failures ]] || die "failed: $(paste -sd';' "$failures" | sed 's/;/; /g')"

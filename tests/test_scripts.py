@@ -221,7 +221,7 @@ def run_test_script(bare: Path, project: Path, *arguments: str) -> tuple[subproc
         (bare / name).symlink_to(str(shutil.which(name)))
     assert bash("install_fastkv dev", bare).returncode == 0
     record = project / "tools"
-    for name in ("python", "ruff", "cython-lint", "shellcheck", "mypy"):
+    for name in ("python", "ruff", "shellcheck", "mypy"):
         add(project / ".venv/bin", name, f"""[[ $1 != -VV ]] || {{ echo 'Python 3.99'; exit; }}
             [[ $1 == -c ]] || echo "{name} $*" >> {record}; [[ $* != *--fail ]]""")
     (project / "tests/raft").mkdir(parents=True)
@@ -233,7 +233,7 @@ def run_test_script(bare: Path, project: Path, *arguments: str) -> tuple[subproc
 def test_the_short_tier_needs_no_other_program(bare: Path, project: Path) -> None:
     done, calls = run_test_script(bare, project)
     assert done.returncode == 0, done.stderr
-    assert {call.split()[0] for call in calls} == {"python", "ruff", "cython-lint", "shellcheck", "mypy"}
+    assert {call.split()[0] for call in calls} == {"python", "ruff", "shellcheck", "mypy"}
     assert {word for call in calls for word in call.split() if word.startswith("--tier")} == {"--tier=short"}
 
 
@@ -248,7 +248,8 @@ def test_a_failed_step_fails_the_run_also_in_the_background(bare: Path, project:
     (project / "tests/test_patched.py").write_text("pytestmark = pytest.mark.interpreted\n")
     done, _ = run_test_script(bare, project, "--quick", "--fail")
     assert done.returncode == 1
-    assert set(done.stderr.strip().partition("failed: ")[2].split("; ")) == {"tests", "tests on interpreted sources"}
+    failed = done.stderr.strip().partition("failed: ")[2].split("; ")
+    assert set(failed) == {"short tests", "tests on interpreted sources"}
 
 
 def test_the_integration_tier_names_the_programs_that_it_cannot_install(bare: Path, project: Path) -> None:

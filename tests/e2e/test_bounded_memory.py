@@ -102,7 +102,6 @@ def test_comparing_a_range_and_deleting_its_keys(limited):
     limited.check(0)
 
 
-@pytest.mark.sample
 def test_appending_to_the_keys_of_a_lease_and_revoking_it(limited):
     async def append_in_one_transaction(kv):
         async with kv.txn() as transaction:
