@@ -316,7 +316,7 @@ class HttpProtocol(asyncio.Protocol):
         self._corked = True
         began = 0.0
         while self._dispatched < len(queue) and self._dispatched < MAX_DISPATCHED and not self._write_paused:
-            if self._dispatched and queue[self._dispatched - 1].blocks_pipeline:
+            if self._dispatched and queue[self._dispatched - 1].blocks(queue[self._dispatched]):
                 break
             now = time.perf_counter()
             if not began:

@@ -188,8 +188,14 @@ class Request:
         """Produces the next part of a stream; called when the connection is ready for it."""
 
     @property
-    def blocks_pipeline(self) -> bool:
-        """Whether the next request of the connection must wait for this one to finish."""
+    def is_safe(self) -> bool:
+        """Whether the method only reads."""
+        return self.method in (b"GET", b"HEAD")
+
+    def blocks(self, following: Request) -> bool:
+        """Return whether the next request of the connection must wait for this one."""
+        if self.is_safe != following.is_safe:       # reads bypass the log, so either could overtake the other
+            return True
         return not self.finished and (self.op == SERIAL_OP or (self.op == "txn" and len(self.body) > LARGE_TXN_BYTES))
 
     def apply_rate_limit(self, limiter: RateLimiter | None) -> None:
@@ -230,7 +236,7 @@ class Request:
         an error status would suggest that it was not.
         """
         log.exception("internal error in HTTP %s request", self.op)
-        if self.method in (b"GET", b"HEAD") and not self.finished and not self.streaming:
+        if self.is_safe and not self.finished and not self.streaming:
             self.keep_alive = False
             self.fail(HttpError(500, "INTERNAL_ERROR", "internal server error; see the node's log"))
         else:

@@ -78,7 +78,6 @@ ROUTES: dict[bytes, Route] = {
 }
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """Health probes. Load balancers and orchestrators call these without authenticating."""
-_SAFE: Final = frozenset({b"GET", b"HEAD"})
 
 
 def _is_slash_significant(request: Request) -> bool:
@@ -121,7 +120,7 @@ def handle(context: Context, request: Request) -> None:
         if method is None:
             raise HttpError(405, "METHOD_NOT_ALLOWED", "method not allowed for this route", headers=route.allow)
         request.op, handler = method
-        if request.method not in _SAFE and b"origin" in request.headers:
+        if not request.is_safe and b"origin" in request.headers:
             reject_cross_origin(request.headers)
         if request.path in PROBES:
             handler(context, request)
