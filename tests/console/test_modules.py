@@ -7,30 +7,25 @@ import json
 import random
 import unicodedata
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
-import uvloop
 
 from fastkv.api.http.params import percent_decode
-from tests.api.http.harness import HttpApi
 from tests.console.browser import Browser, Page
+from tests.framework.in_process import running_node
 
 pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture(scope="module")
-def modules(browser: Browser) -> Iterator[Page]:
-    """A page of an HTTP server without a cluster."""
-    api = HttpApi(uvloop.new_event_loop())
-    opened = browser.open()
-    try:
-        opened.go(f"http://127.0.0.1:{api.port}/console")
+def modules(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+    """Open the console of a single node."""
+    with running_node(tmp_path_factory.mktemp("node")) as node, closing(browser.open()) as opened:
+        opened.go(f"http://127.0.0.1:{node.http_port}/console")
         opened.until("document.querySelector('#keys')")
         yield opened
-    finally:
-        opened.close()
-        api.close()
 
 
 def run(page: Page, module: str, body: str, argument: Any = None) -> Any:

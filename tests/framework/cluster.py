@@ -42,8 +42,6 @@ class Node(fastkv.chaos.node.Node):
         ports = {} if self._has_proxy else {"KV_HTTP_PORT": str(self.http_port), "KV_RAFT_PORT": str(self.raft_port)}
         return ports | super().variables()
 
-    ports = variables
-
     @contextmanager
     def paused(self) -> Iterator[None]:
         """Send SIGSTOP, wait until the node has stopped, and resume it on exit."""

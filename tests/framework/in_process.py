@@ -17,7 +17,6 @@ from typing import Any, TypeVar
 from unittest import mock
 
 import uvloop
-import yaml
 
 from fastkv.chaos.polling import until
 from fastkv.cli.local_cluster.readiness import has_started
@@ -37,6 +36,13 @@ class _Runtime(Runtime):
     """A runtime that can die without its process."""
 
     failure: BaseException | None = None
+    _draining: asyncio.Task[None] | None = None
+
+    async def drain(self) -> None:
+        if not self._scheduler.closed:
+            self._draining = asyncio.create_task(super().drain())
+            with suppress(asyncio.CancelledError):      # by `halt`
+                await self._draining
 
     def _abort(self, error: BaseException) -> None:
         self.failure = self.failure or error
@@ -44,6 +50,10 @@ class _Runtime(Runtime):
 
     def halt(self) -> None:
         """Stop working, and drop every connection without a reply."""
+        if self._scheduler.closed:
+            return
+        if self._draining is not None:
+            self._draining.cancel()
         self._scheduler.close()
         self.links.set_peers({})
         for server in (self.binary, self.redis, self.http, *((self.etcd, self.etcd.gateway) if self.etcd else ())):
@@ -79,7 +89,7 @@ class InProcessNode(Node):
     @asynccontextmanager
     async def serving(self, environment: Mapping[str, str] | None = None) -> AsyncIterator[None]:
         """Run the node on the current loop, and kill it on exit unless it has stopped."""
-        config = load_config(self.config, {"RAFT_NODE_ID": self.node_id, **self.ports(), **(environment or {})}, {})
+        config = load_config(self.config, {**self.variables(), **(environment or {})}, {})
         self.loop, self._thread_id = asyncio.get_running_loop(), threading.get_ident()
         with (
             self._logging(),
@@ -120,8 +130,8 @@ class InProcessNode(Node):
         async def serve() -> int:
             async with self.serving(environment):
                 started.set()
-                if (status := await self.runtime.stopped) == 0:
-                    await self.runtime.drain()
+                status = await self.runtime.stopped
+                await self.runtime.drain()
             return status
 
         def run() -> None:
@@ -184,8 +194,13 @@ class InProcessNode(Node):
 
     def pass_time(self, seconds: float) -> None:
         """Advance the clock of TTLs and leases. In a cluster, call this on the leader."""
-        self._skipped_ns += round(seconds * 1e9)
-        self.call(self.runtime._scheduler.wake)
+
+        def skip() -> None:
+            self._skipped_ns += round(seconds * 1e9)
+            self.runtime.node._long_work._ticked_ns = self._clock_ns()      # after a stall, leases would get grace
+            self.runtime._scheduler.wake()
+
+        self.call(skip)
 
     def pass_ticks(self, seconds: float) -> None:
         """Advance the node's ticks, which time out requests, views and elections."""
@@ -232,7 +247,7 @@ class InProcessNode(Node):
 @contextmanager
 def running_node(directory: Path, **sections: Mapping[str, Any]) -> Iterator[InProcessNode]:
     """Start a cluster of one node with these sections of the configuration file, and kill it on exit."""
-    (node,) = Cluster(directory, 1, extra=yaml.safe_dump(sections), in_process=True)
+    (node,) = Cluster(directory, 1, settings=sections, in_process=True)
     node.start()
     try:
         node.until(node.is_ready)
@@ -244,7 +259,7 @@ def running_node(directory: Path, **sections: Mapping[str, Any]) -> Iterator[InP
 @asynccontextmanager
 async def serving_node(directory: Path, **sections: Mapping[str, Any]) -> AsyncIterator[InProcessNode]:
     """Start a node like `running_node`, but on the current loop."""
-    (node,) = Cluster(directory, 1, extra=yaml.safe_dump(sections), in_process=True)
+    (node,) = Cluster(directory, 1, settings=sections, in_process=True)
     async with node.serving():
         await until(node.is_ready)
         yield node

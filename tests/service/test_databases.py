@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from fastkv._core.codes import PRIVATE_DB, Consistency, Status
-from fastkv.config import NodeConfig
 from fastkv.service.key_value import KeyValueService
-from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Failure
 from fastkv.wire.requests import Range, Watch
-from tests.node.conftest import Bench
+from tests.framework.in_process import running_node
 
 STALE = int(Consistency.STALE_READ)
 REQUESTS: dict[str, Callable[[KeyValueService, int, Any], object]] = {
@@ -25,11 +24,9 @@ REQUESTS: dict[str, Callable[[KeyValueService, int, Any], object]] = {
 
 
 @pytest.mark.parametrize("db", [16, PRIVATE_DB])
-@pytest.mark.parametrize("name", REQUESTS)
-def test_a_database_beyond_the_limit_is_rejected(name: str, db: int) -> None:
-    bench = Bench(("node-1",), protocol_version=7)
-    bench.lead()
-    results: list[object] = []
-    REQUESTS[name](NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict).kv, db, results.append)
-    bench.node.pump()
-    assert [result.status if isinstance(result, Failure) else result for result in results] == [Status.INVALID_DATABASE]
+def test_a_database_beyond_the_limit_is_rejected(tmp_path: Path, db: int) -> None:
+    results: list[Failure] = []
+    with running_node(tmp_path) as node:
+        node.call(lambda: [request(node.runtime.service.kv, db, results.append) for request in REQUESTS.values()])
+        node.until(lambda: len(results) == len(REQUESTS))
+    assert {result.status for result in results} == {Status.INVALID_DATABASE}

@@ -32,8 +32,7 @@ def delete_prefix(context: Context, request: Request) -> None:
         if name in request.headers:
             invalid(f"{name.decode()} applies to a single key and is not supported with 'prefix'")
     once = idempotency_key(request.headers)
-    version = context.service.cluster_status().get("protocol_version", 1)
-    if version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
+    if context.service.protocol_version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")
         _PagedDelete(context, request, prefix, db, {}).request_page()

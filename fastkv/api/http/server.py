@@ -51,14 +51,12 @@ class HttpServer:
         service: Service,
         limits: Limits,
         *,
-        requests: RequestMetrics | None = None,
         tracing: RequestTracer | None = None,
-        time_limits_s: dict[State, float] | None = None,
         encryption: NodeTls | None = None,
         receive_budget: ReceiveBudget | None = None,
     ) -> None:
         self.limits = limits
-        self.requests = requests or RequestMetrics()
+        self.requests = RequestMetrics()
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
         self.limit = ConnectionLimit(limits.connections, self.API)
@@ -71,14 +69,13 @@ class HttpServer:
         self.date_line = _date_line()
         """The Date header line, refreshed every tick."""
         self._context = Context(service, limits)
-        self._time_limits_s = {**TIME_LIMITS_S, **(time_limits_s or {})}
         self._encryption = encryption
         self._server: Listener | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._empty = asyncio.Event()
 
     async def start(self, host: str, port: int) -> None:
-        """Start listening; port 0 picks a free port. Raise OSError if the port is in use."""
+        """Start listening. Raise OSError if the port is in use."""
         self.now = asyncio.get_running_loop().time()
         encryption = self._encryption
         self._server = await listen(
@@ -93,13 +90,6 @@ class HttpServer:
     def start_ticking(self) -> None:
         """Start enforcing timeouts. Call this instead of `start` if another server accepts the connections."""
         self._tick()
-
-    @property
-    def port(self) -> int:
-        """The port that the server listens on."""
-        assert self._server is not None, "not started"
-        port: int = self._server.sockets[0].getsockname()[1]
-        return port
 
     async def close(self, grace_s: float = CLOSE_GRACE_S) -> None:
         """Stop listening, wait up to `grace_s` for responses to complete requests, and close all connections."""
@@ -182,7 +172,7 @@ class HttpServer:
         self._timer = loop.call_later(TICK_S, self._tick)
 
     def _timed_out(self) -> list[HttpProtocol]:
-        limits, shortest = self._time_limits_s, self.now - min(self._time_limits_s.values())
+        limits, shortest = TIME_LIMITS_S, self.now - min(TIME_LIMITS_S.values())
         return [
             connection
             for connection in self.connections

@@ -1,71 +1,28 @@
-"""The raw port's watches: none outlives its connection, and none that has ended is kept."""
+"""Watches of the binary protocol: none outlives its connection, and none that has ended is kept."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, cast
+import socket
+from pathlib import Path
 
-from fastkv._core.codes import Status
-from fastkv._core.frontend.binary_connection import BinaryConnection
-from fastkv.api.binary.watches import BinaryWatches
-from fastkv.node.requests.watches import WatchCallback
-from fastkv.service.interface import Service
+from fastkv._core.codes import Opcode, Status
+from fastkv._core.frontend.frames import FrameReader, encode_frame
+from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from fastkv.wire.watches import WatchRequest, encode_watch
+from tests.framework.in_process import running_node
 
 EVERYTHING = encode_watch(WatchRequest(b"", b""))
 
 
-class Client:
-    """A connection that keeps what it is answered."""
+def test_a_replaced_refused_or_disconnected_watch_leaves_no_state(tmp_path: Path) -> None:
+    def ask(opcode: int, request_id: int, body: bytes) -> int:
+        client.sendall(encode_frame(opcode, 0, 0, request_id, body))
+        return FrameReader(1 << 16).feed(client.recv(1 << 16))[-1][2]
 
-    caller = None
-    unread = 0
-
-    def __init__(self) -> None:
-        self.answers: list[tuple[int, int]] = []
-
-    def reply(self, request_id: int, opcode: int, status: int, flags: int, body: bytes) -> None:
-        self.answers.append((request_id, status))
-
-
-class Changes:
-    """A service that tells nobody anything by itself; refuses at once where `status` is not OK."""
-
-    def __init__(self) -> None:
-        self.status = Status.OK
-        self.under_way: dict[int, WatchCallback] = {}
-        self._begun = 0
-
-    def watch(
-        self, caller: Any, wanted: Any, after: Any, tell: WatchCallback, unread: Any, db: int
-    ) -> Callable[[], None]:
-        self._begun += 1
-        number = self._begun
-        tell(self.status, 0, b"")
-        if self.status == Status.OK:
-            self.under_way[number] = tell
-        return lambda: cast("None", self.under_way.pop(number, None))
-
-
-def begun() -> tuple[BinaryWatches, Changes, Client, BinaryConnection]:
-    changes, client = Changes(), Client()
-    return BinaryWatches(cast("Service", changes), lambda: None), changes, client, cast("BinaryConnection", client)
-
-
-def test_reusing_an_id_cancels_the_earlier_watch() -> None:
-    watches, changes, client, connection = begun()
-    watches.handle_request(connection, 7, EVERYTHING, 0)
-    watches.handle_request(connection, 7, EVERYTHING, 0)
-    assert list(changes.under_way) == [2]
-    watches.on_disconnect(connection)
-    assert not changes.under_way, "or it would go on for as long as the node runs"
-    assert client.answers == [(7, Status.OK)] * 2
-
-
-def test_a_refused_watch_leaves_no_state() -> None:
-    watches, changes, client, connection = begun()
-    changes.status = Status.NO_LEADER
-    for number in range(3):
-        watches.handle_request(connection, number, EVERYTHING, 0)
-    assert client.answers == [(number, Status.NO_LEADER) for number in range(3)]
-    assert not watches.memory_of(connection)
+    with running_node(tmp_path, limits={"watches": 1}) as node:
+        with socket.create_connection(("127.0.0.1", node.raft_port), timeout=60) as client:
+            assert ask(Opcode.HELLO, 0, encode_hello_body(CLIENT_ROLE, "", "")) == Status.OK
+            statuses = [ask(Opcode.WATCH, request_id, EVERYTHING) for request_id in (7, 7, 8)]
+            assert statuses == [Status.OK, Status.OK, Status.TOO_MANY_WATCHES]
+            assert [list(watches) for watches in node.runtime.binary._watches._open.values()] == [[7]]
+        node.until(lambda: not len(node.runtime.service.watches))

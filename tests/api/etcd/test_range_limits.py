@@ -1,29 +1,29 @@
-"""Range calls on a node that the test drives: permissions, expiry, cancellation and shared memory."""
+"""Range calls on the loop of an in-process node: permissions, expiry, cancellation and shared memory."""
 
 from __future__ import annotations
 
 import asyncio
 import functools
-from dataclasses import replace
 
+import pytest
+
+import fastkv
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.ranges import serve_range
 from fastkv.api.etcd.schema import pb
-from fastkv.config import NodeConfig
+from fastkv.chaos.polling import until
 from fastkv.kv import range_reads
-from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
-from tests.node.conftest import Bench
-from tests.node.single import NEWEST, put, settled_alone
+from tests.framework.in_process import running_node
 
 
 def in_loop(test):
     @functools.wraps(test)
     def run(**fixtures):
-        asyncio.run(test(**fixtures))
+        fixtures["ranges"].node.wait(test(**fixtures))
 
     return run
 
@@ -47,12 +47,10 @@ class RecordedCall(Call):
 
 
 class Ranges:
-    def __init__(self, bench, **limits):
-        config = NodeConfig()
-        config = replace(config, limits=replace(config.limits, **limits))
-        endpoint = Endpoint(bench.node.ingress, bench.node.outbox, errors.error_of, message_limit_bytes=1 << 20)
-        self.bench = bench
-        self.context = Context(NodeService(config, bench.node, lambda: b"", dict, dict), None, endpoint)
+    def __init__(self, node):
+        self.node, member = node, node.runtime.node
+        endpoint = Endpoint(member.ingress, member.outbox, errors.error_of, message_limit_bytes=1 << 20)
+        self.context = Context(node.runtime.service, None, endpoint)
 
     def start(self, caller=UNRESTRICTED, key=b"\0", range_end=b"\0", **fields):
         call = RecordedCall(self.context.endpoint, Handler())
@@ -61,30 +59,24 @@ class Ranges:
         return call
 
     async def finish(self, call):
-        async with asyncio.timeout(60):
-            while not call.is_finished:
-                self.bench.node.pump()
-                await asyncio.sleep(0)
+        await until(lambda: call.is_finished)
         return call
 
 
-def filled(count, **limits):
-    bench = Bench(("node-1",))
-    bench.lead()
-    for number in range(count):
-        bench.put(b"%05d" % number, bytes(100))
-        if number % 20 == 0 or number == count - 1:
-            bench.node.pump()
-            bench.sync()
-    return Ranges(bench, **limits)
+@pytest.fixture
+def ranges(tmp_path):
+    with running_node(tmp_path, limits={"etcd_range_bytes": 128 << 10}) as node, fastkv.connect(node.endpoint) as kv:
+        kv.put_many({b"%05d" % number: bytes(100) for number in range(1000)}, timeout=60)
+        kv.put("00000", bytes(100), ttl=3600, timeout=60)
+        yield node.call(lambda: Ranges(node))
 
 
 @in_loop
-async def test_the_whole_range_must_be_readable():
-    ranges, grants = filled(3), Grants("reader")
+async def test_the_whole_range_must_be_readable(ranges):
+    grants = Grants("reader")
     grants.replace([(b"0", b"1")], [])
     reader = Caller("reader", grants)
-    assert (await ranges.finish(ranges.start(reader, b"0", b"1"))).response.count == 3
+    assert (await ranges.finish(ranges.start(reader, b"0", b"1"))).response.count == 1000
     for fields in [{}, {"count_only": True}, {"serializable": True}, {"key": b"1", "range_end": b"", "revision": 1}]:
         assert (await ranges.finish(ranges.start(reader, **fields))).status == errors.PERMISSION_DENIED
     waiting = ranges.start(reader, b"0", b"1")
@@ -93,27 +85,17 @@ async def test_the_whole_range_must_be_readable():
 
 
 @in_loop
-async def test_a_read_waits_until_an_expired_key_is_deleted():
-    bench = settled_alone(NEWEST)
-    put(bench, 100)
-    bench.ticks(1)
-    bench.sync()
-    ranges = Ranges(bench)
-    assert (await ranges.finish(ranges.start())).response.count == 1
-    bench.clock_ns += 101_000_000
-    call = ranges.start(count_only=True)
-    stale = await ranges.finish(ranges.start(serializable=True))       # by now, the first call would have ended too
-    assert stale.response.count == 1
-    for _ in range(3):
-        bench.ticks(1)
-        bench.sync()
-    assert bench.machine.key_count == 0
-    assert (await ranges.finish(call)).response.count == 0
+async def test_a_read_waits_until_an_expired_key_is_deleted(ranges):
+    with ranges.node.commits_held():
+        ranges.node.pass_time(3601)
+        call = ranges.start(count_only=True)
+        stale = await ranges.finish(ranges.start(serializable=True))       # the first call would have ended too
+        assert (stale.response.count, call.is_finished) == (1000, False)
+    assert (await ranges.finish(call)).response.count == 999
 
 
 @in_loop
-async def test_unread_responses_count_against_the_memory_of_all_calls():
-    ranges = filled(1000, etcd_range_bytes=128 << 10)
+async def test_unread_responses_count_against_the_memory_of_all_calls(ranges):
     first, second, third = [await ranges.finish(ranges.start()) for _ in range(3)]
     assert first.response.count == second.response.count == 1000
     assert third.status[0] == Code.RESOURCE_EXHAUSTED
@@ -124,8 +106,8 @@ async def test_unread_responses_count_against_the_memory_of_all_calls():
 
 
 @in_loop
-async def test_a_cancelled_call_stops_reading(monkeypatch):
-    ranges, reads = filled(100), []
+async def test_a_cancelled_call_stops_reading(ranges, monkeypatch):
+    reads = []
     read = range_reads.RangeReader.read
 
     def read_and_cancel(reader, *arguments):
@@ -138,13 +120,12 @@ async def test_a_cancelled_call_stops_reading(monkeypatch):
     call = ranges.start()
     await ranges.finish(call)
     assert len(reads) == 1
-    assert ranges.bench.machine.ranges.history_margin_bytes == 0
+    assert ranges.node.runtime.machine.ranges.history_margin_bytes == 0
 
 
 @in_loop
-async def test_a_stopping_node_fails_its_reads():
-    ranges = filled(3)
+async def test_a_stopping_node_fails_its_reads(ranges):
     call = ranges.start(serializable=True)
-    ranges.bench.node.stop()
+    ranges.node.runtime.node.stop()
     await asyncio.sleep(0)
     assert call.status == errors.STOPPED

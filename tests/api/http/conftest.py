@@ -2,50 +2,47 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
-import uvloop
 
-from tests.api.http.harness import HttpApi
-from tests.api.http.node_harness import NodeApi
-
-
-@pytest.fixture(params=["uvloop", "asyncio"])
-def loop(request: pytest.FixtureRequest) -> asyncio.AbstractEventLoop:
-    """Create a uvloop loop, as in production, or an asyncio loop. The server must work on both."""
-    return uvloop.new_event_loop() if request.param == "uvloop" else asyncio.new_event_loop()
+import fastkv
+from tests.api.http.harness import LIMITS, HttpApi, MakeApi
+from tests.framework.cluster import Cluster
+from tests.framework.in_process import InProcessNode, running_node
 
 
-@pytest.fixture
-def api() -> Iterator[HttpApi]:
-    """Start a server backed by an empty fake service."""
-    running = HttpApi(uvloop.new_event_loop())
-    yield running
-    running.close()
-
-
-@pytest.fixture(scope="module")
-def node() -> Iterator[NodeApi]:
-    """Start a server backed by a real node. The tests of a module share it, so each must use its own keys."""
-    running = NodeApi()
-    yield running
-    running.close()
+@pytest.fixture(scope="package")
+def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessNode]:
+    with running_node(tmp_path_factory.mktemp("http"), limits=LIMITS) as node:
+        node.stop_clock()
+        yield node
 
 
 @pytest.fixture
-def make_api(loop: asyncio.AbstractEventLoop) -> Iterator[Callable[..., HttpApi]]:
-    """Provide a factory for one server with custom options, on each kind of loop."""
-    made: list[HttpApi] = []
+def api(shared_node: InProcessNode) -> Iterator[HttpApi]:
+    """Provide the shared node, without HTTP connections and with an empty database 0."""
+    api = HttpApi(shared_node)
+    yield api
+    api.until(lambda: not api.server.connections and not shared_node.runtime.node.idle.busy)
+    if not api.is_unchanged:
+        with fastkv.connect(shared_node.endpoint, timeout=60, exactly_once=False) as kv:
+            kv.delete_all()
 
-    def make(**options: Any) -> HttpApi:
-        made.append(HttpApi(loop, **options))
-        return made[0]
 
-    yield make
-    for running in made:
-        running.close()
-    if not made:
-        loop.close()
+@pytest.fixture
+def make_api(tmp_path: Path) -> Iterator[MakeApi]:
+    """Provide a function that starts a node of the test's own, with the given sections of the configuration."""
+    with ExitStack() as stack:
+        yield lambda **sections: HttpApi(stack.enter_context(running_node(tmp_path, **{"limits": LIMITS, **sections})))
+
+
+@pytest.fixture(scope="package")
+def leaderless(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HttpApi]:
+    """Start only one node of three."""
+    node, *_ = Cluster(tmp_path_factory.mktemp("leaderless"), extra="limits: {leader_wait_ms: 0}", in_process=True)
+    node.start()
+    yield HttpApi(node)
+    node.kill()

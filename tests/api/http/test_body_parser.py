@@ -51,7 +51,7 @@ FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 def test_put_stores(api: HttpApi, body: bytes, headers: dict[str, str], stored: bytes) -> None:
     answer = api.request("PUT", "/kv/k", body, headers)
     assert answer.status == 201
-    assert api.service.data[b"k"].value == stored
+    assert api.stored()[b"k"] == stored
     assert value_of(answer.json) == stored
     assert value_of(api.request("GET", "/kv/k").json) == stored
 
@@ -83,7 +83,7 @@ def test_ambiguous_json_is_refused(api: HttpApi, body: bytes) -> None:
     for method, path in (("PUT", "/kv/a"), ("POST", "/txn")):
         answer = api.request(method, path, body, JSON)
         assert (answer.status, answer.json["code"]) == (400, "INVALID_JSON")
-    assert not api.service.data
+    assert api.is_unchanged
 
 
 @given(st.lists(st.tuples(st.text('"\\,ü', max_size=2), st.text('"\\,ü')), max_size=4))

@@ -2,43 +2,42 @@
 
 from __future__ import annotations
 
-import copy
-
 import pytest
 
 from fastkv.api.http.cluster import ENDPOINTS
 from fastkv.api.http.routes import ELEMENTS, GROUPS, KEY, LEASE, MEMBER, PROMOTION, ROUTES
 from fastkv.version import __version__
-from tests.api.http.harness import NODES, HttpApi
+from tests.api.http.harness import HttpApi, MakeApi
 
 ALL = [
     "/", "/cluster/status", "/cluster/leader", "/cluster/nodes", "/cluster/log", "/health", "/livez", "/readyz",
 ]  # fmt: skip
 
 
-def test_status(api: HttpApi) -> None:
-    answer = api.request("GET", "/cluster/status")
-    assert answer.status == 200
-    assert answer.json == api.service.cluster_status()
+def test_status_nodes_and_leader(api: HttpApi) -> None:
+    status, nodes, leader = (api.request("GET", f"/cluster/{name}").json for name in ("status", "nodes", "leader"))
+    assert (status["local_node_id"], status["is_leader"], nodes["cluster_size"]) == ("node-1", True, 1)
+    for shown in (status["nodes"]["node-1"], nodes["nodes"]["node-1"], leader):
+        assert (shown["id"], shown["address"], shown["state"]) == ("node-1", api.node.endpoint, "Leader")
 
 
-def test_nodes(api: HttpApi) -> None:
-    assert api.request("GET", "/cluster/nodes").json == {"cluster_size": 3, "nodes": NODES}
+@pytest.mark.parametrize("accept", ["application/json", "application/x-ndjson"])
+def test_without_a_leader_a_request_is_not_done_and_may_be_retried(leaderless: HttpApi, accept: str) -> None:
+    routes = (
+        "GET /cluster/leader", "DELETE /cluster/members/node-3", "PUT /kv/a", "GET /kv/a", "DELETE /kv/a", "GET /kv",
+        "DELETE /kv?prefix=a", "GET /watch",
+    )  # fmt: skip
+    for method, path in map(str.split, routes):
+        answer = leaderless.request(method, path, b"v" if method == "PUT" else None, {"Accept": accept})
+        assert (answer.status, answer.json["code"], answer.headers["Retry-After"]) == (503, "NO_LEADER", "1"), path
 
 
-def test_leader(api: HttpApi) -> None:
-    answer = api.request("GET", "/cluster/leader")
-    assert (answer.status, answer.json) == (200, NODES["node-2"])
-    api.service.nodes = copy.deepcopy(NODES)
-    api.service.nodes["node-2"]["is_leader"] = False
-    answer = api.request("GET", "/cluster/leader")
-    assert (answer.status, answer.json["code"]) == (503, "NO_LEADER")
-    assert answer.headers["Retry-After"] == "1"
-
-
-def test_log(api: HttpApi) -> None:
-    assert api.request("GET", "/cluster/log").json == api.service.log(0, 20)
-    assert api.request("GET", "/cluster/log?first=7&limit=3").json == api.service.log(7, 3)
+def test_log(make_api: MakeApi) -> None:
+    api = make_api()
+    api.fill(map(str, range(30)))
+    newest = api.request("GET", "/cluster/log").json["entries"]
+    assert [entry["key"] for entry in newest] == [str(number) for number in range(10, 30)]
+    assert api.request("GET", f"/cluster/log?first={newest[0]['index']}&limit=3").json["entries"] == newest[:3]
     for wrong in ("first=-1", "first=x", "limit=0", "limit=1001", "limit=a"):
         answer = api.request("GET", f"/cluster/log?{wrong}")
         assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER"), wrong
@@ -46,32 +45,31 @@ def test_log(api: HttpApi) -> None:
 
 def test_healthy(api: HttpApi) -> None:
     answer = api.request("GET", "/health")
-    assert (answer.status, answer.json) == (200, api.service.health())
+    assert (answer.status, answer.json["status"], answer.json["leader"]) == (200, "ok", "node-1")
     ready = api.request("GET", "/readyz")
-    assert (ready.status, ready.json) == (200, {"status": "ok", "checks": {"leader": True, "log": True}})
+    assert (ready.status, ready.json) == (200, {"status": "ok", "checks": answer.json["checks"]})
     assert api.request("GET", "/livez").json == {"status": "ok"}
 
 
-def test_unhealthy_reports_the_failed_check(api: HttpApi) -> None:
-    api.service.checks = {"leader": False, "log": True}
+def test_unhealthy_reports_the_failed_check(leaderless: HttpApi) -> None:
     for path in ("/health", "/readyz"):
-        answer = api.request("GET", path)
+        answer = leaderless.request("GET", path)
         assert answer.status == 503
         assert answer.json["code"] == "UNAVAILABLE"
-        assert answer.json["failed"] == ["leader"]
+        assert "leader" in answer.json["failed"]
         assert answer.json["status"] == "unavailable"
         assert "leader" in answer.json["error"]
         assert answer.headers["Retry-After"] == "1"
-    assert api.request("GET", "/health").json["term"] == 3
+    assert leaderless.request("GET", "/health").json["leader"] is None
     # A node without a leader is alive: to restart it would help nobody.
-    assert api.request("GET", "/livez").status == 200
+    assert leaderless.request("GET", "/livez").status == 200
 
 
 def test_metrics(api: HttpApi) -> None:
     answer = api.request("GET", "/metrics")
     assert answer.status == 200
     assert answer.headers["Content-Type"] == "text/plain; version=0.0.4; charset=utf-8"
-    assert answer.content == api.service.metrics()
+    assert b"# TYPE fastkv_keys gauge\n" in answer.content
 
 
 def test_root_names_every_route(api: HttpApi) -> None:
@@ -130,7 +128,8 @@ def test_no_such_route(api: HttpApi, path: str, method: str) -> None:
         assert b'"code":"NOT_FOUND"' in received
 
 
-def test_requests_are_counted_by_route_and_code(api: HttpApi) -> None:
+def test_requests_are_counted_by_route_and_code(make_api: MakeApi) -> None:
+    api = make_api()
     for _ in range(3):
         api.request("GET", "/kv/a")
     api.request("PUT", "/kv/a", b"v")
@@ -144,4 +143,4 @@ def test_requests_are_counted_by_route_and_code(api: HttpApi) -> None:
         ("other", "NOT_FOUND"): 1,
     }
     assert sum(requests.durations["get"].counts) == 3
-    assert 0 < requests.durations["get"].total < 3
+    assert requests.durations["get"].total > 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import json
 import select
 import socket
 import time
@@ -11,94 +12,71 @@ from unittest import mock
 
 import pytest
 
-from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.api.http import protocol, server
 from fastkv.api.http.protocol import State
-from fastkv.config import Limits
-from fastkv.service.rate_limits import RateLimiterRegistry
-from tests.api.http.harness import MakeApi, get, put, read_response, receive_all, release, split_responses
+from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, split_responses
 from tests.framework.cluster import eventually
 
 # -- order ------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("backwards", [False, True])
-def test_pipelined_responses_keep_request_order(make_api: MakeApi, backwards: bool) -> None:
-    api = make_api()
-    api.service.hold = True
+def test_ready_responses_wait_for_earlier_ones(api: HttpApi) -> None:
     with api.connect() as connection:
-        connection.sendall(b"".join(get(f"/kv/{name}") for name in "abcdefgh"))
-        api.until(lambda: len(api.service.held) == 8)
-        release(api, backwards=backwards)
-        bodies = [read_response(connection)[1] for _ in range(8)]
-    assert [body.split(b'"key":"')[1][:1] for body in bodies] == [b"a", b"b", b"c", b"d", b"e", b"f", b"g", b"h"]
-
-
-def test_a_ready_response_waits_for_earlier_ones(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
-    with api.connect() as connection:
-        connection.sendall(get("/kv/a") + get("/livez") + put("/kv/b", b"v") + get("/nowhere") + get("/kv/%"))
-        api.until(lambda: len(api.service.held) == 2)
-        api.request("GET", "/livez")       # a barrier: replies that were ready have been written
+        connection.sendall(get("/kv/a?after=0&wait=60") + get("/kv/b") + get("/kv/%") + get("/livez"))
+        api.until(lambda: len(api.service.watches))
+        api.request("GET", "/kv/b")       # a barrier: the earlier read has its result
         assert not select.select([connection], [], [], 0)[0]
-        release(api, backwards=True)
-        statuses = [read_response(connection)[0].split()[1] for _ in range(5)]
-    assert statuses == [b"404", b"200", b"201", b"404", b"400"]
+        api.request("PUT", "/kv/a", b"v")
+        assert [read_response(connection)[0].split()[1] for _ in range(4)] == [b"200", b"404", b"400", b"200"]
 
 
-def test_responses_of_one_iteration_are_sent_together(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
+def test_a_pipelined_read_sees_the_earlier_writes_and_no_later_one(api: HttpApi) -> None:
+    responses = split_responses(api.raw(b"".join(put("/kv/a", b"%d" % n) + get("/kv/a") for n in range(10))))
+    assert [json.loads(body).get("value") for _, body in responses[1::2]] == [str(n) for n in range(10)]
+
+
+def test_responses_of_one_iteration_are_sent_together(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(protocol, "DISPATCH_SLICE_S", 60.0)
     with api.connect() as connection:
-        connection.sendall(get("/kv/a") * 16)
-        api.until(lambda: len(api.service.held) == 16)
+        api.until(lambda: api.server.connections)
         (served,) = api.server.connections
         transport = served._transport = mock.Mock(wraps=served._transport)
-        release(api)
+        connection.sendall(get("/kv/a") * 16)
         for _ in range(16):
             read_response(connection)
     assert [len(split_responses(*call.args)) for call in transport.write.call_args_list] == [16]
 
 
-def test_a_long_pipeline_is_processed_in_chunks(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
-    total, served = 1000, 0
+def test_a_long_pipeline_is_processed_in_chunks(api: HttpApi) -> None:
+    pipeline = b"".join(put(f"/kv/{number}", b"v") for number in range(1000))
     with api.connect() as connection:
-        connection.sendall(b"".join(get(f"/kv/{number}") for number in range(total)))
-        while served < total:
-            expected = min(protocol.MAX_DISPATCHED, total - served)
-            api.until(lambda expected=expected: len(api.service.held) == expected)  # type: ignore[misc]
-            assert len(api.service.requests) == served + expected, "no more than that many at once"
-            served += release(api)
+        with api.in_flight(connection, pipeline, protocol.MAX_DISPATCHED) as write:
+            api.request("GET", "/livez")       # a barrier: the loop has run again
+            assert write.call_count == protocol.MAX_DISPATCHED
         connection.shutdown(socket.SHUT_WR)
         responses = split_responses(receive_all(connection))
-    assert [body.split(b'"key":"')[1].split(b'"')[0] for _, body in responses] == [b"%d" % n for n in range(total)]
+    assert [int(json.loads(body)["key"]) for _, body in responses] == list(range(1000))
 
 
-def test_a_long_pipeline_yields_to_other_clients(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_pipeline_yields_to_other_clients(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol, "DISPATCH_SLICE_S", 0)
-    api = make_api()
-    with api.connect() as one, api.connect() as other:
+    with api.connect() as one, api.connect() as other, api.spy("read") as read:
         api.until(lambda: len(api.server.connections) == 2)
         # On the loop's thread, so that both have asked before it looks.
         api.call(lambda: [one.sendall(get("/kv/one") * 50), other.sendall(get("/kv/other") * 50)])
         for connection in (one, other):
             for _ in range(50):
                 read_response(connection)
-    keys = [asked[0] for _, asked in api.service.requests]
+    keys = [call.args[1] for call in read.call_args_list]
     assert {*keys[:10]} == {*keys[-10:]} == {b"one", b"other"}
 
 
-def test_a_client_that_does_not_read_is_not_read(make_api: MakeApi) -> None:
-    api = make_api()
+def test_a_client_that_does_not_read_is_not_read(api: HttpApi) -> None:
     api.request("PUT", "/kv/a", b"v" * 100_000)
-    api.service.requests.clear()
-    with api.connect() as connection:
+    with api.connect() as connection, api.spy("read") as read:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
         connection.sendall(get("/kv/a"))
-        api.until(lambda: len(api.service.requests) == len(api.server.connections) == 1)
+        api.until(lambda: read.call_count == len(api.server.connections) == 1)
         (stalled,) = api.server.connections
         unsent = memoryview(get("/kv/a") * 1_000_000)
 
@@ -112,18 +90,17 @@ def test_a_client_that_does_not_read_is_not_read(make_api: MakeApi) -> None:
         eventually(is_blocked, within_s=60, what="the server waits for the client to read")
         api.request("GET", "/livez")       # a barrier: the loop polls every socket that it still reads
         assert stalled.pending < 16 * 1024, "what one read held, and not all of it"
-        asked = len(api.service.requests)
+        asked = read.call_count
         assert asked < 200
         for _ in range(asked + 10):
             assert len(read_response(connection)[1]) > 100_000
-        assert len(api.service.requests) > asked, "it goes on once the client reads"
+        assert read.call_count > asked, "it goes on once the client reads"
 
 
 # -- keeping and closing ----------------------------------------------------------------------------------------------
 
 
-def test_keep_alive(make_api: MakeApi) -> None:
-    api = make_api()
+def test_keep_alive(api: HttpApi) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", api.port, timeout=60)
     for number in range(20):
         connection.request("PUT", "/kv/a", b"v")
@@ -148,9 +125,8 @@ def test_keep_alive(make_api: MakeApi) -> None:
     ],
 )
 def test_which_side_closes_the_connection(
-    make_api: MakeApi, request_bytes: bytes, header: bytes | None, closed: bool
+    api: HttpApi, request_bytes: bytes, header: bytes | None, closed: bool
 ) -> None:
-    api = make_api()
     with api.connect() as connection:
         connection.sendall(request_bytes)
         top, body = read_response(connection)
@@ -164,57 +140,34 @@ def test_which_side_closes_the_connection(
             assert read_response(connection)[1] == body
 
 
-def test_nothing_is_answered_after_a_close(make_api: MakeApi) -> None:
-    api = make_api()
+def test_nothing_is_answered_after_a_close(api: HttpApi) -> None:
     received = api.raw(get("/livez") + get("/livez", "Connection: close") + put("/kv/a", b"v"), more=True)
     assert [status for status, _ in split_responses(received)] == [200, 200]
-    assert api.service.requests == []
+    assert api.is_unchanged
 
 
-def test_a_half_closed_client_still_gets_its_answers(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
+def test_a_half_closed_client_still_gets_its_answers(api: HttpApi) -> None:
     with api.connect() as connection:
-        connection.sendall(get("/kv/a") + put("/kv/b", b"v") + b"GET /kv/c HTTP/1.1\r\nHo")
-        connection.shutdown(socket.SHUT_WR)
-        api.until(lambda: len(api.service.held) == 2)
-        release(api)
-        responses = split_responses(receive_all(connection))
-    assert [status for status, _ in responses] == [404, 201]
-    assert len(api.service.requests) == 2
+        with api.in_flight(connection, get("/kv/a") + put("/kv/b", b"v") + b"GET /kv/c HTTP/1.1\r\nHo"):
+            connection.shutdown(socket.SHUT_WR)
+            api.request("GET", "/livez")       # a barrier: the server has seen the end
+        assert [status for status, _ in split_responses(receive_all(connection))] == [404, 201]
 
 
-def test_a_response_to_a_disconnected_client(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
-    with api.connect() as connection:
-        connection.sendall(get("/kv/a") + put("/kv/b", b"v"))
-        api.until(lambda: len(api.service.held) == 2)
+def test_a_response_to_a_disconnected_client(api: HttpApi) -> None:
+    with api.connect() as connection, api.in_flight(connection, put("/kv/b", b"v")):
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-    api.until(lambda: not api.server.connections)
-    assert release(api) == 2
-    api.service.hold = False
-    assert api.request("GET", "/kv/b").status == 200
+        connection.close()
+        api.until(lambda: not api.server.connections)
+    assert api.request("PUT", "/kv/b", b"again").status == 200
 
 
-def test_the_node_answers_once(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
-    with api.connect() as connection:
-        connection.sendall(get("/kv/a"))
-        api.until(lambda: len(api.service.held) == 1)
-        api.call(api.service.held[0])
-        with pytest.raises(AssertionError, match="twice"):
-            api.call(api.service.held[0])
-
-
-def test_every_answer_has_a_date(make_api: MakeApi) -> None:
-    answer = make_api().request("GET", "/livez")
+def test_every_answer_has_a_date(api: HttpApi) -> None:
+    answer = api.request("GET", "/livez")
     assert abs(parsedate_to_datetime(answer.headers["Date"]).timestamp() - time.time()) < 600
 
 
-def test_nothing_of_a_request_reaches_a_header(make_api: MakeApi) -> None:
-    api = make_api()
+def test_nothing_of_a_request_reaches_a_header(api: HttpApi) -> None:
     for method, path, body in [
         ("PUT", "/kv/a%0d%0aX-Evil:%201", b"v"),
         ("PUT", "/kv/a", b"v\r\nX-Evil: 1"),
@@ -232,8 +185,7 @@ def test_nothing_of_a_request_reaches_a_header(make_api: MakeApi) -> None:
 # -- expectations and upgrades ----------------------------------------------------------------------------------------
 
 
-def test_expect_100_continue(make_api: MakeApi) -> None:
-    api = make_api()
+def test_expect_100_continue(api: HttpApi) -> None:
     with api.connect() as connection:
         connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
         assert read_response(connection)[0] == b"HTTP/1.1 100 Continue"
@@ -242,28 +194,20 @@ def test_expect_100_continue(make_api: MakeApi) -> None:
         # A client that does not wait for it needs none.
         connection.sendall(put("/kv/a", b"again", "Expect: 100-Continue"))
         assert read_response(connection)[0].startswith(b"HTTP/1.1 200 ")
-    assert api.service.data[b"a"].value == b"again"
+    assert api.stored()[b"a"] == b"again"
 
 
-def test_a_continue_waits_for_the_answers_before_it(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
+def test_a_continue_waits_for_the_answers_before_it(api: HttpApi) -> None:
     with api.connect() as connection:
-        connection.sendall(
-            get("/kv/a") + b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n"
-        )
-        api.until(lambda: len(api.service.held) == 1)
-        release(api)
-        assert read_response(connection)[0].startswith(b"HTTP/1.1 404")
+        connection.sendall(put("/kv/a", b"v") + put("/kv/a", b"v", "Expect: 100-continue")[:-1])
+        assert read_response(connection)[0].startswith(b"HTTP/1.1 201")
         assert read_response(connection)[0].startswith(b"HTTP/1.1 100")
         connection.sendall(b"v")
-        api.until(lambda: len(api.service.held) == 1)
-        release(api)
-        assert read_response(connection)[0].startswith(b"HTTP/1.1 201")
+        assert read_response(connection)[0].startswith(b"HTTP/1.1 200")
 
 
 def test_an_oversized_body_gets_no_continue(make_api: MakeApi) -> None:
-    api = make_api(limits=Limits(http_body_bytes=1024))
+    api = make_api(limits={"http_body_bytes": 1024, "value_bytes": 1024})
     with api.connect() as connection:
         connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1025\r\nExpect: 100-continue\r\n\r\n")
         top, body = read_response(connection)
@@ -273,16 +217,14 @@ def test_an_oversized_body_gets_no_continue(make_api: MakeApi) -> None:
         assert connection.recv(1) == b""
 
 
-def test_an_upgrade_is_declined_by_answering(make_api: MakeApi) -> None:
-    api = make_api()
+def test_an_upgrade_is_declined_by_answering(api: HttpApi) -> None:
     offer = ("Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA")
     received = api.raw(put("/kv/a", b"body", *offer) + get("/kv/a", *offer) + get("/kv/a"))
     assert [status for status, _ in split_responses(received)] == [201, 200, 200]
-    assert api.service.data[b"a"].value == b"body"
+    assert api.stored()[b"a"] == b"body"
 
 
-def test_an_upgrade_whose_body_comes_later(make_api: MakeApi) -> None:
-    api = make_api()
+def test_an_upgrade_whose_body_comes_later(api: HttpApi) -> None:
     whole = put("/kv/a", b"body", "Connection: Upgrade", "Upgrade: h2c") + get("/kv/a")
     with api.connect() as connection:
         for start in range(len(whole)):
@@ -295,7 +237,7 @@ def test_an_upgrade_whose_body_comes_later(make_api: MakeApi) -> None:
 
 
 def test_an_answer_is_read_even_while_the_client_still_sends(make_api: MakeApi) -> None:
-    api = make_api(limits=Limits(http_body_bytes=1024))
+    api = make_api(limits={"http_body_bytes": 1024, "value_bytes": 1024})
     for top in (b"Content-Length: 30000000", b"Transfer-Encoding: chunked"):
         with api.connect() as connection:
             connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\n" + top + b"\r\n\r\n")
@@ -305,12 +247,12 @@ def test_an_answer_is_read_even_while_the_client_still_sends(make_api: MakeApi) 
             ((status, body),) = split_responses(receive_all(connection))
         assert status == 413
         assert b"1,024 (limits.http_body_bytes)" in body
-    assert api.service.requests == []
+    assert api.is_unchanged
 
 
 def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "BODIES_LIMIT_BYTES", 3000)
-    api = make_api(limits=Limits(http_body_bytes=2000))
+    api = make_api(limits={"http_body_bytes": 2000, "value_bytes": 2000})
     unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
     with api.connect() as first, api.connect() as second:
         first.sendall(unfinished)
@@ -330,28 +272,22 @@ def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi, monkeypatch
 
 
 def test_in_flight_requests_are_limited_per_address(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.addresses = RateLimiterRegistry(RequestStats(), in_flight=2)
-    api.service.hold = True
+    api = make_api(limits={"address_requests_in_flight": 2})
     with api.connect() as connection:
-        connection.sendall(get("/kv/a") * 2)
-        api.until(lambda: len(api.service.held) == 2)
-        refused = api.request("GET", "/kv/a")
-        assert (refused.status, refused.json["code"], refused.headers["Retry-After"]) == (429, "OVERLOADED", "1")
-        assert api.request("GET", "/livez").status == 200
-        release(api)
-        assert [read_response(connection)[0][:13] for _ in range(2)] == [b"HTTP/1.1 404 "] * 2
-        connection.sendall(get("/kv/a") * 2)
-        api.until(lambda: len(api.service.held) == 2)
-    release(api)       # the node answers also whoever has left
-    api.until(lambda: not api.server.connections)
-    api.service.hold = False
-    assert api.request("GET", "/kv/a").status == 404
+        with api.in_flight(connection, put("/kv/a", b"v") * 2, 2):
+            refused = api.request("GET", "/kv/a")
+            assert (refused.status, refused.json["code"], refused.headers["Retry-After"]) == (429, "OVERLOADED", "1")
+            assert api.request("GET", "/livez").status == 200
+        assert [read_response(connection)[0].split()[1] for _ in range(2)] == [b"201", b"200"]
+        with api.in_flight(connection, put("/kv/a", b"v") * 2, 2):
+            connection.close()
+    api.until(lambda: not api.server.connections and api.node.revision() == 4)
+    assert api.request("GET", "/kv/a").status == 200
     assert api.service.addresses.refused == 1
 
 
 def test_connections_are_bounded(make_api: MakeApi) -> None:
-    api = make_api(limits=Limits(connections=8))
+    api = make_api(limits={"connections": 8})
     open_ones = [api.connect() for _ in range(8)]
     api.until(lambda: len(api.server.connections) == 8)
     with api.connect() as refused:

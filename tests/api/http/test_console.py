@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import gzip
 import re
 import subprocess
@@ -12,17 +11,11 @@ from pathlib import Path
 import pytest
 
 from fastkv.api.http import console
-from fastkv.config import NodeConfig
-from fastkv.config.settings import ConsoleSettings
-from tests.api.http.harness import HttpApi
+from tests.api.http.harness import HttpApi, MakeApi
 
 ROOT = Path(__file__).parents[3]
 LIMIT_BYTES = 120_000
 GZIPPED_LIMIT_BYTES = 44_000
-
-
-def switched(**settings: bool) -> NodeConfig:
-    return dataclasses.replace(NodeConfig(), console=ConsoleSettings(**settings))
 
 
 # -- the files ---------------------------------------------------------------------------------------------------------
@@ -111,17 +104,17 @@ def test_other_console_paths_are_not_found(api: HttpApi) -> None:
     assert api.request("GET", "/console?x=1").json["code"] == "INVALID_PARAMETER"
 
 
-def test_the_console_can_be_disabled(api: HttpApi) -> None:
-    api.service.config = switched(enabled=False)
+def test_the_console_can_be_disabled(make_api: MakeApi) -> None:
+    api = make_api(console={"enabled": False})
     for path in console.BY_PATH:
         answer = api.request("GET", path.decode())
         assert (answer.status, answer.json["code"]) == (404, "NOT_FOUND")
         assert "console.enabled" in answer.json["error"]
 
 
-def test_the_overview_comes_from_the_service_and_is_not_cached(api: HttpApi) -> None:
+def test_the_overview_is_not_cached(api: HttpApi) -> None:
     answer = api.request("GET", "/cluster/overview")
-    assert answer.json == api.service.overview()
+    assert [member["id"] for member in answer.json["members"]] == ["node-1"]
     assert answer.headers["Cache-Control"] == "no-store"
 
 
@@ -135,21 +128,21 @@ def test_cross_origin_writes_change_nothing(api: HttpApi, origin: str) -> None:
     headers = {**FORM, "Origin": origin}
     for method, path, body in [
         ("POST", "/cluster/leader", '{"to": "node-2"}'),
-        ("POST", "/cluster/members", '{"id": "node-9", "raft": "evil.example:9001"}'),
+        ("POST", "/cluster/members", '{"id": "node-9", "raft": "127.0.0.1:1"}'),
         ("POST", "/cluster/members/node-9/promote", None),
         ("PUT", "/kv/a", "x"),
         ("DELETE", "/kv/a", None),
     ]:
         answer = api.request(method, path, body, headers)
         assert (answer.status, answer.json["code"]) == (403, "CROSS_ORIGIN"), (method, path)
-    assert api.service.requests == []
+    assert api.is_unchanged
 
 
 def test_same_origin_and_non_browser_clients_may_write(api: HttpApi) -> None:
     own = {"Origin": f"http://127.0.0.1:{api.port}"}
     assert api.request("PUT", "/kv/a", "x", own).status == 201
     assert api.request("DELETE", "/kv/a", None, own).status == 200
-    assert api.request("POST", "/cluster/leader", '{"to": "node-2"}', own).status == 200
+    assert api.request("POST", "/cluster/leader", '{"to": "node-2"}', own).json["code"] == "CHANGE_REFUSED"
     assert api.request("PUT", "/kv/a", "x").status == 201
 
 

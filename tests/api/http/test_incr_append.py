@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.http.harness import HttpApi, Stored
+from tests.api.http.harness import HttpApi
 
 
 @pytest.mark.parametrize(
@@ -13,47 +13,42 @@ from tests.api.http.harness import HttpApi, Stored
 )
 def test_incr_adds_to_the_stored_value(api: HttpApi, stored: bytes | None, by: str, sum_: str) -> None:
     if stored is not None:
-        api.service.revision = 4
-        api.service.data[b"a/n"] = Stored(4, 4, 1, stored)
+        api.fill(["a/n"], stored)
     answer = api.request("POST", f"/kv/a/n?incr={by}")
-    assert (answer.status, answer.json) == (200, {"key": "a/n", "value": sum_, "revision": api.service.revision})
-    assert api.service.data[b"a/n"].value == sum_.encode()
+    assert (answer.status, answer.json) == (200, {"key": "a/n", "value": sum_, "revision": api.node.revision()})
+    assert api.stored()[b"a/n"] == sum_.encode()
 
 
 @pytest.mark.parametrize("stored", [b"", b"x", b"1.5", b"9223372036854775807"])
 def test_a_non_numeric_value_is_unchanged(api: HttpApi, stored: bytes) -> None:
-    api.service.data[b"n"] = Stored(4, 4, 1, stored)
+    api.fill(["n"], stored)
     answer = api.request("POST", "/kv/n?incr=1")
     assert (answer.status, answer.json["code"]) == (409, "NOT_A_NUMBER")
-    assert api.service.data[b"n"].value == stored
+    assert api.stored()[b"n"] == stored
 
 
 @pytest.mark.parametrize("query", ["incr=x", "incr=1.5", "incr=9223372036854775808", "incr", "incr=1&ttl=x"])
 def test_a_non_numeric_increment_is_refused(api: HttpApi, query: str) -> None:
     answer = api.request("POST", f"/kv/n?{query}")
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
-    assert not api.service.data
+    assert api.is_unchanged
 
 
-def test_incr_honours_a_condition_and_an_idempotency_key(api: HttpApi) -> None:
-    api.service.data[b"n"] = Stored(4, 4, 1, b"5")
-    assert api.request("POST", "/kv/n?incr=1", headers={"If-Match": '"3"'}).status == 412
-    assert api.request("POST", "/kv/n?incr=1&if_revision=3").status == 412
-    headers = {"If-Match": '"4"', "Idempotency-Key": "a"}
-    assert api.request("POST", "/kv/n?incr=1", headers=headers).json["value"] == "6"
-    assert api.service.once[-1] is not None
+def test_incr_honours_a_condition(api: HttpApi) -> None:
+    condition = {"If-Match": api.request("PUT", "/kv/n", b"5").headers["ETag"]}
+    assert api.request("POST", "/kv/n?incr=1&if_revision=0").status == 412
+    assert [api.request("POST", "/kv/n?incr=1", headers=condition).status for _ in range(2)] == [200, 412]
 
 
 def test_the_body_is_appended(api: HttpApi) -> None:
-    api.service.data[b"log"] = Stored(4, 4, 1, b"one, ")
-    api.service.revision = 4
+    api.fill(["log"], b"one, ")
     answer = api.request("POST", "/kv/log?append=true", b"two")
-    assert (answer.status, answer.json) == (200, {"key": "log", "value_bytes": 8, "revision": 5})
-    assert api.service.data[b"log"].value == b"one, two"
+    assert (answer.status, answer.json) == (200, {"key": "log", "value_bytes": 8, "revision": api.base + 2})
+    assert api.stored()[b"log"] == b"one, two"
 
 
 def test_an_append_over_the_limit_changes_nothing(api: HttpApi) -> None:
-    api.service.data[b"log"] = Stored(4, 4, 1, bytes(api.service.config.limits.value_bytes))
+    api.fill(["log"], bytes(api.service.config.limits.value_bytes))
     assert api.request("POST", "/kv/log?append", b"x").status == 413
 
 

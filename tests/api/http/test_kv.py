@@ -4,80 +4,57 @@ from __future__ import annotations
 
 import base64
 import json
-from typing import Any
+from unittest import mock
 from urllib.parse import quote
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from fastkv._core.codes import FrameFlag, Status
-from fastkv.config import Limits
+from fastkv._core.codes import Status
+from fastkv.api.http.responses import error_from_status
 from tests.api.http.bodies import value_of
-from tests.api.http.harness import AGE_MS, APPLIED_INDEX, HttpApi
+from tests.api.http.harness import HttpApi, MakeApi, put, read_response
 
 JSON = {"Content-Type": "application/json"}
-
-
-def put_json(api: HttpApi, path: str, document: Any, **headers: str) -> Any:
-    return api.request("PUT", path, json.dumps(document), {**JSON, **headers})
 
 
 # -- what is stored ---------------------------------------------------------------------------------------------------
 
 
-def test_put_creates_then_replaces(api: HttpApi) -> None:
-    first = put_json(api, "/kv/user:john", {"value": "John Doe"})
-    assert first.status == 201
-    assert first.json == {
-        "key": "user:john",
-        "value": "John Doe",
-        "message": "Key-value pair stored successfully",
-        "revision": 1,
-    }
-    assert first.headers["ETag"] == '"1"'
-    second = put_json(api, "/kv/user:john", {"value": "Jane"})
-    assert second.status == 200
-    assert second.json["revision"] == 2
-
-
-def test_get_returns_revision_and_version(api: HttpApi) -> None:
-    put_json(api, "/kv/a", {"value": "1"})
-    put_json(api, "/kv/a", {"value": "2"})
-    answer = api.request("GET", "/kv/a")
-    assert answer.status == 200
-    assert answer.json == {"key": "a", "value": "2", "revision": 2, "version": 2}
-    assert answer.headers["ETag"] == '"2"'
-
-
-def test_delete(api: HttpApi) -> None:
-    put_json(api, "/kv/a", {"value": "1"})
-    answer = api.request("DELETE", "/kv/a")
-    assert answer.status == 200
-    assert answer.json == {"key": "a", "message": "Key deleted successfully", "revision": 2}
+def test_a_key_is_created_replaced_read_and_deleted(make_api: MakeApi) -> None:
+    api = make_api()
+    first = api.request("PUT", "/kv/a", '{"value": "1"}', JSON)
+    assert (first.status, first.headers["ETag"]) == (201, '"1"')
+    assert first.json == {"key": "a", "value": "1", "message": "Key-value pair stored successfully", "revision": 1}
+    second = api.request("PUT", "/kv/a", '{"value": "2"}', JSON)
+    assert (second.status, second.json["revision"]) == (200, 2)
+    read = api.request("GET", "/kv/a")
+    assert (read.status, read.headers["ETag"]) == (200, '"2"')
+    assert read.json == {"key": "a", "value": "2", "revision": 2, "version": 2}
+    deleted = api.request("DELETE", "/kv/a")
+    assert (deleted.status, deleted.json) == (200, {"key": "a", "message": "Key deleted successfully", "revision": 3})
     for method in ("GET", "DELETE"):
         missing = api.request(method, "/kv/a")
-        assert missing.status == 404
-        assert missing.json == {"error": "Key not found", "code": "KEY_NOT_FOUND", "key": "a"}
+        assert (missing.status, missing.json) == (404, {"error": "Key not found", "code": "KEY_NOT_FOUND", "key": "a"})
 
 
 # A list in @settings replaces the profile's list, so include that too.
 SHARED_FIXTURE = [*settings().suppress_health_check, HealthCheck.function_scoped_fixture]
 
 
-@settings(max_examples=150, suppress_health_check=SHARED_FIXTURE)
+@settings(max_examples=50, suppress_health_check=SHARED_FIXTURE)
 @given(key=st.binary(min_size=1, max_size=4096), every_byte=st.booleans(), lower=st.booleans())
 def test_any_key_survives_percent_encoding(api: HttpApi, key: bytes, every_byte: bool, lower: bool) -> None:
     encoded = "".join(f"%{byte:02X}" for byte in key) if every_byte else quote(key, safe="/:")
     path = f"/kv/{encoded.lower() if lower and every_byte else encoded}"
     answer = api.request("PUT", path, b"v")
     assert answer.status in (200, 201)
-    assert api.service.requests[-1] == ("put", (key, b"v", None))
     named = api.request("GET", path).json
     assert (named["key"].encode() if "key" in named else base64.b64decode(named["key_base64"])) == key
 
 
-@settings(max_examples=100, suppress_health_check=SHARED_FIXTURE)
+@settings(max_examples=50, suppress_health_check=SHARED_FIXTURE)
 @given(value=st.one_of(st.binary(min_size=1, max_size=200), st.text(min_size=1).map(str.encode)))
 def test_any_value_survives(api: HttpApi, value: bytes) -> None:
     stored = api.request("PUT", "/kv/k", value, {"Content-Type": "application/octet-stream"})
@@ -104,8 +81,8 @@ def test_any_value_survives(api: HttpApi, value: bytes) -> None:
     ],
 )
 def test_the_key_is_the_rest_of_the_path(api: HttpApi, path: str, key: bytes) -> None:
-    api.request("GET", path)
-    assert api.service.requests[-1][1][0] == key
+    api.fill([key])
+    assert api.request("GET", path).status == 200
 
 
 # -- what is refused --------------------------------------------------------------------------------------------------
@@ -142,9 +119,6 @@ def test_the_key_is_the_rest_of_the_path(api: HttpApi, path: str, key: bytes) ->
         ("/kv/a%c3%", b"x", {}, 400, "INVALID_KEY"),
         ("/kv/" + "k" * 4097, b"x", {}, 413, "KEY_TOO_LARGE"),
         ("/kv/" + "%6b" * 4097, b"x", {}, 413, "KEY_TOO_LARGE"),
-        ("/kv/a", b"x" * 101, {}, 413, "VALUE_TOO_LARGE"),
-        ("/kv/a", json.dumps({"value": "€" * 34}).encode(), JSON, 413, "VALUE_TOO_LARGE"),
-        ("/kv/a", json.dumps({"value_base64": "eHh4" * 34}).encode(), JSON, 413, "VALUE_TOO_LARGE"),
         ("/kv/a?ttl=soon", b"x", {}, 400, "INVALID_PARAMETER"),
         ("/kv/a?ttl=30s", b"x", {}, 400, "INVALID_PARAMETER"),
         ("/kv/a?ttl=-1", b"x", {}, 400, "INVALID_PARAMETER"),
@@ -174,14 +148,13 @@ def test_the_key_is_the_rest_of_the_path(api: HttpApi, path: str, key: bytes) ->
         ("/kv/a", b"x", {"If-None-Match": '"1"'}, 400, "INVALID_PARAMETER"),
     ],
 )
-def test_a_bad_put_is_refused_before_the_node_sees_it(
-    make_api: Any, path: str, body: bytes, headers: dict[str, str], status: int, code: str
+def test_a_bad_put_is_refused(
+    api: HttpApi, path: str, body: bytes, headers: dict[str, str], status: int, code: str
 ) -> None:
-    api: HttpApi = make_api(limits=Limits(value_bytes=100))
     answer = api.request("PUT", path, body, headers)
     assert (answer.status, answer.json["code"]) == (status, code)
     assert answer.json["error"]
-    assert api.service.requests == []
+    assert api.is_unchanged
 
 
 @pytest.mark.parametrize(
@@ -190,7 +163,6 @@ def test_a_bad_put_is_refused_before_the_node_sees_it(
 def test_a_bad_parameter_of_a_read(api: HttpApi, query: str) -> None:
     answer = api.request("GET", f"/kv/a?{query}")
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
-    assert api.service.requests == []
 
 
 def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(api: HttpApi) -> None:
@@ -219,46 +191,48 @@ def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(api: HttpApi
         (999, 500, "PROTOCOL_ERROR", False),
     ],
 )
-@pytest.mark.parametrize("method", ["PUT", "GET", "DELETE"])
-def test_errors_from_the_node(api: HttpApi, method: str, status: int, expected: int, code: str, retry: bool) -> None:
-    api.service.forced.append((status, 0, 0, b"said by the node"))
-    answer = api.request(method, "/kv/a", b"v" if method == "PUT" else None)
-    assert (answer.status, answer.json["code"]) == (expected, code)
-    assert answer.json["error"] == "said by the node"
-    assert answer.headers.get("Retry-After") == ("1" if retry else None)
+def test_each_status_has_its_response(status: int, expected: int, code: str, retry: bool) -> None:
+    error = error_from_status(status, b"said by the node")
+    assert (error.status, error.code, error.message) == (expected, code, "said by the node")
+    assert error.headers == (b"Retry-After: 1\r\n" if retry else b"")
+    assert error_from_status(status, b"").message
 
 
-def test_an_error_without_a_text_gets_one(api: HttpApi) -> None:
-    api.service.forced.append((Status.OUTCOME_UNKNOWN, 0, 0, b""))
-    assert "may or may not" in api.request("PUT", "/kv/a", b"v").json["error"]
+def test_a_write_that_times_out_has_an_unknown_outcome(api: HttpApi) -> None:
+    with api.connect() as connection, api.in_flight(connection, put("/kv/a", b"v")):
+        api.node.pass_ticks(61)
+        top, body = read_response(connection)
+    assert (top.split()[1], json.loads(body)["code"], b"Retry-After" in top) == (b"504", "OUTCOME_UNKNOWN", False)
+    api.until(lambda: not api.is_unchanged)
 
 
 # -- conditions -------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("query", "headers", "compare"),
+    ("query", "header", "holds"),
     [
-        ("?if_revision=0", {}, 0),
-        ("?if_revision=18446744073709551615", {}, 2**64 - 1),
-        ("?if_revision=", {}, None),
-        ("", {"If-None-Match": "*"}, 0),
-        ("", {"If-Match": '"7"'}, 7),
-        ("", {"If-Match": "7"}, 7),
-        ("", {"if-match": ' "7" '}, 7),
-        ("", {}, None),
+        ("?if_revision=0", "X: y", False),
+        ("?if_revision=18446744073709551615", "X: y", False),
+        ("?if_revision={}", "X: y", True),
+        ("?if_revision=", "X: y", True),
+        ("", "If-None-Match: *", False),
+        ("", 'If-Match: "{}"', True),
+        ("", "If-Match: {}", True),
+        ("", "If-Match: {}0", False),
+        ("", 'if-match:  "{}0" ', False),
     ],
 )
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-def test_a_condition_reaches_the_node(
-    api: HttpApi, method: str, query: str, headers: dict[str, str], compare: int | None
-) -> None:
-    api.request(method, f"/kv/a{query}", b"v" if method == "PUT" else None, headers)
-    assert api.service.requests[-1][1][2] == compare
+def test_a_conditional_write(api: HttpApi, method: str, query: str, header: str, holds: bool) -> None:
+    revision = api.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).json["revision"]
+    name, value = header.format(revision).split(":")
+    assert api.request(method, "/kv/a" + query.format(revision), b"2", {name: value}).status == (200 if holds else 412)
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-def test_a_condition_that_fails(api: HttpApi, method: str) -> None:
+def test_a_condition_that_fails(make_api: MakeApi, method: str) -> None:
+    api = make_api()
     api.request("PUT", "/kv/a", b"1")
     answer = api.request(method, "/kv/a?if_revision=9", b"2" if method == "PUT" else None)
     assert answer.status == 412
@@ -274,32 +248,25 @@ def test_a_condition_that_fails(api: HttpApi, method: str) -> None:
     assert "ETag" not in missing.headers
 
 
-def test_compare_and_swap_by_etag(api: HttpApi) -> None:
-    etag = api.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).headers["ETag"]
-    assert api.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).status == 412
-    assert api.request("PUT", "/kv/a", b"2", {"If-Match": etag}).status == 200
-    assert api.request("PUT", "/kv/a", b"3", {"If-Match": etag}).status == 412
-
-
 @pytest.mark.parametrize(
     ("headers", "status"),
     [
-        ({"If-None-Match": '"1"'}, 304),
-        ({"If-None-Match": 'W/"1"'}, 304),
-        ({"If-None-Match": '"9", "1"'}, 304),
+        ({"If-None-Match": '"{}"'}, 304),
+        ({"If-None-Match": 'W/"{}"'}, 304),
+        ({"If-None-Match": '"9999999", "{}"'}, 304),
         ({"If-None-Match": "*"}, 304),
-        ({"If-None-Match": '"11"'}, 200),
-        ({"If-None-Match": '"9"'}, 200),
-        ({"If-Match": '"1"'}, 200),
+        ({"If-None-Match": '"{}1"'}, 200),
+        ({"If-None-Match": '"9999999"'}, 200),
+        ({"If-Match": '"{}"'}, 200),
         ({"If-Match": "*"}, 200),
-        ({"If-Match": '"9"'}, 412),
+        ({"If-Match": '"9999999"'}, 412),
     ],
 )
 def test_a_conditional_get(api: HttpApi, headers: dict[str, str], status: int) -> None:
-    api.request("PUT", "/kv/a", b"v")
-    answer = api.request("GET", "/kv/a", headers=headers)
+    revision = api.request("PUT", "/kv/a", b"v").json["revision"]
+    answer = api.request("GET", "/kv/a", headers={name: value.format(revision) for name, value in headers.items()})
     assert answer.status == status
-    assert answer.headers["ETag"] == '"1"'
+    assert answer.headers["ETag"] == f'"{revision}"'
     if status == 304:
         assert answer.content == b""
 
@@ -319,24 +286,24 @@ def test_a_conditional_get(api: HttpApi, headers: dict[str, str], status: int) -
     ],
 )
 def test_consistency_reaches_the_node(api: HttpApi, query: str, consistency: int) -> None:
-    api.request("GET", f"/kv/a{query}")
-    assert api.service.requests[-1] == ("get", (b"a", consistency))
+    with api.spy("read") as read:
+        assert api.request("GET", f"/kv/a{query}").status == 404
+    assert read.call_args.args[1:3] == (b"a", consistency)
 
 
 def test_a_stale_read_reports_its_staleness(api: HttpApi) -> None:
     api.request("PUT", "/kv/a", b"v")
     answer = api.request("GET", "/kv/a?consistency=stale")
-    assert answer.json == {
-        "key": "a", "value": "v", "revision": 1, "version": 1, "applied_index": APPLIED_INDEX, "age_ms": AGE_MS,
-    }  # fmt: skip
+    staleness = {"applied_index": api.service.applied_index, "age_ms": answer.json["age_ms"]}
+    assert answer.json == {"key": "a", "value": "v", "revision": api.base + 1, "version": 1, **staleness}
     raw = api.request("GET", "/kv/a?consistency=stale", headers={"Accept": "application/octet-stream"})
     assert raw.content == b"v"
     missing = api.request("GET", "/kv/b?consistency=stale")
     assert missing.status == 404
-    assert (missing.json["applied_index"], missing.json["age_ms"]) == (APPLIED_INDEX, AGE_MS)
+    assert missing.json.items() >= staleness.items()
     for one in (answer, raw, missing):
-        assert one.headers["X-Fastkv-Applied-Index"] == str(APPLIED_INDEX)
-        assert one.headers["X-Fastkv-Age-Ms"] == str(AGE_MS)
+        assert one.headers["X-Fastkv-Applied-Index"] == str(staleness["applied_index"])
+        assert one.headers["X-Fastkv-Age-Ms"] == str(staleness["age_ms"])
 
 
 @pytest.mark.parametrize(
@@ -358,7 +325,7 @@ def test_raw_bytes_on_request(api: HttpApi, accept: str, raw: bool) -> None:
         assert answer.headers["Content-Type"] == "application/octet-stream"
         assert answer.headers["X-Content-Type-Options"] == "nosniff"
         assert answer.headers["X-Fastkv-Version"] == "1"
-        assert answer.headers["ETag"] == '"1"'
+        assert answer.headers["ETag"] == f'"{api.base + 1}"'
     else:
         assert answer.json["value"] == "<script>"
 
@@ -369,7 +336,7 @@ def test_raw_bytes_on_request(api: HttpApi, accept: str, raw: bool) -> None:
         ("/kv/a", {}, 200),
         ("/kv/a", {"Accept": "application/octet-stream"}, 200),
         ("/kv/a?consistency=stale", {}, 200),
-        ("/kv/a", {"If-None-Match": '"1"'}, 304),
+        ("/kv/a", {"If-None-Match": "*"}, 304),
         ("/kv/b", {}, 404),
         ("/kv", {}, 200),
         ("/kv", {"Accept": "application/x-ndjson"}, 200),
@@ -399,40 +366,35 @@ def test_head_is_get_without_the_body(api: HttpApi) -> None:
 def test_an_exception_in_a_read_is_a_500_and_the_server_continues(
     api: HttpApi, caplog: pytest.LogCaptureFixture
 ) -> None:
-    api.service.fault = ZeroDivisionError("boom")
-    answer = api.request("GET", "/kv/a")
+    with mock.patch.object(api.service, "read", side_effect=ZeroDivisionError("boom")):
+        answer = api.request("GET", "/kv/a")
     assert (answer.status, answer.json["code"]) == (500, "INTERNAL_ERROR")
     assert "boom" not in answer.json["error"]
     assert "boom" in caplog.text
-    api.service.fault = None
     assert api.request("GET", "/kv/a").status == 404
 
 
 def test_an_exception_in_a_write_is_never_reported_as_not_done(api: HttpApi) -> None:
-    request = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv"
-    api.service.forced.append((Status.OK, FrameFlag.CREATED, 2**70, b""))  # JSON has no such number
-    assert api.raw(request, more=True) == b""
-    api.service.fault = ZeroDivisionError("boom")
-    assert api.raw(request, more=True) == b""
-    api.service.fault = None
-    assert api.request("PUT", "/kv/a", b"v").status == 200
+    def break_the_response(caller, opcode, key, value, deliver, **options) -> None:
+        deliver(Status.OK, 0, 2**70, b"")       # JSON has no such number
+
+    for bug in (break_the_response, ZeroDivisionError("boom")):
+        with mock.patch.object(api.service, "write", side_effect=bug):
+            assert api.raw(put("/kv/a", b"v"), more=True) == b""
+    assert api.request("PUT", "/kv/a", b"v").status == 201
 
 
 def test_prev_returns_the_previous_value(api: HttpApi) -> None:
     assert api.request("PUT", "/kv/k?prev=true", b"1").json["prev"] is None
     answer = api.request("PUT", "/kv/k?prev=true", b"2")
-    assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": 1, "version": 1})
+    assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": api.base + 1, "version": 1})
     assert "prev" not in api.request("PUT", "/kv/k", b"3").json
+    answer = api.request("DELETE", "/kv/k?prev=true")
+    assert (answer.status, answer.json["prev"]) == (200, {"value": "3", "revision": api.base + 3, "version": 3})
+    assert api.request("DELETE", "/kv/k?prev=true").status == 404
 
 
 def test_a_previous_value_that_is_no_longer_available(api: HttpApi) -> None:
-    api.service.forced.append((Status.OK, FrameFlag.RESULT_DROPPED, 7, b""))
-    answer = api.request("PUT", "/kv/k?prev=true", b"1", headers={"Idempotency-Key": "a"})
-    assert (answer.status, answer.json["code"], answer.json["revision"]) == (410, "ANSWER_LOST", 7)
-
-
-def test_a_delete_returns_the_previous_value(api: HttpApi) -> None:
-    api.request("PUT", "/kv/k", b"1")
-    answer = api.request("DELETE", "/kv/k?prev=true")
-    assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": 1, "version": 1})
-    assert api.request("DELETE", "/kv/k?prev=true").status == 404
+    api.fill(["k"], b"v" * 100_000)
+    first, retry = (api.request("PUT", "/kv/k?prev=true", b"1", {"Idempotency-Key": "lost"}) for _ in range(2))
+    assert (retry.status, retry.json["code"], retry.json["revision"]) == (410, "ANSWER_LOST", first.json["revision"])

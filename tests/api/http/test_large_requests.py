@@ -17,15 +17,7 @@ from fastkv.codec import MAX_STEPS
 from fastkv.service import slices
 from fastkv.service.slices import QueuedCalls
 from fastkv.wire import transaction_json, transactions
-from tests.api.http.harness import get, put, split_responses
-from tests.api.http.node_harness import NodeApi
-
-
-@pytest.fixture
-def node() -> Iterator[NodeApi]:
-    api = NodeApi()
-    yield api
-    api.close()
+from tests.api.http.harness import HttpApi, get, put, split_responses
 
 
 def puts(count: int, value: str = "v") -> str:
@@ -52,43 +44,43 @@ def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: st
     return counts
 
 
-def test_the_largest_transaction_is_handled_in_chunks(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_largest_transaction_is_handled_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     stages = [
         (transaction_json, "Put"), (transactions, "write_step"), (transactions.Step, "encode"),
         (transactions, "StepResult"),
     ]  # fmt: skip
     counted = [calls_per_iteration(monkeypatch, *stage) for stage in stages]
-    answer = node.request("POST", "/txn", puts(MAX_STEPS))
+    answer = api.request("POST", "/txn", puts(MAX_STEPS))
     assert [result["key"] for result in answer.json["results"]] == [f"big/{number}" for number in range(MAX_STEPS)]
     for counts in counted:
         assert counts.total() == MAX_STEPS
         assert max(counts.values()) <= 1000
 
 
-def test_a_late_mistake_is_reported_with_its_location(node: NodeApi) -> None:
+def test_a_late_mistake_is_reported_with_its_location(api: HttpApi) -> None:
     document = json.loads(puts(3000))
     document["then"].append({"put": {"key": "no value"}})
-    answer = node.request("POST", "/txn", json.dumps(document))
+    answer = api.request("POST", "/txn", json.dumps(document))
     assert answer.status == 400
     assert "then[3000].put" in str(answer.json)
-    assert node.request("GET", "/kv/big/0").status == 404
+    assert api.request("GET", "/kv/big/0").status == 404
 
 
-def test_a_pipelined_write_does_not_overtake_a_large_transaction(node: NodeApi) -> None:
+def test_a_pipelined_write_does_not_overtake_a_large_transaction(api: HttpApi) -> None:
     body = puts(3000).encode()
     txn = b"POST /txn HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
-    first, second = split_responses(node.raw(txn + put("/kv/big/0", b"later")))
+    first, second = split_responses(api.raw(txn + put("/kv/big/0", b"later")))
     assert json.loads(first[1])["revision"] < json.loads(second[1])["revision"]
 
 
-def test_a_watcher_receives_a_large_revision_before_the_next(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_watcher_receives_a_large_revision_before_the_next(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     counts = calls_per_iteration(monkeypatch, NdjsonFormat, "change")
-    with node.connect() as connection, connection.makefile("rb") as stream:
+    with api.connect() as connection, connection.makefile("rb") as stream:
         connection.sendall(get("/watch?prefix=big/", "Accept: application/x-ndjson", version="1.0"))
         while not stream.readline().startswith(b"{"):
             continue
-        assert node.request("POST", "/txn", puts(10_000)).status == 200
-        node.request("PUT", "/kv/big/last", b"v")
+        assert api.request("POST", "/txn", puts(10_000)).status == 200
+        api.request("PUT", "/kv/big/last", b"v")
         keys: list[str] = []
         while "big/last" not in keys[-1:]:
             keys += filter(None, [json.loads(stream.readline()).get("key")])

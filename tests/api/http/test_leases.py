@@ -4,48 +4,49 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv.chaos.polling import eventually
 from fastkv.service import slices
-from tests.api.http.node_harness import NodeApi
+from tests.api.http.harness import HttpApi
 
 
-def test_keys_expire_with_their_lease(node: NodeApi) -> None:
-    granted = node.request("POST", "/lease", '{"ttl": 10}')
+def test_keys_expire_with_their_lease(api: HttpApi) -> None:
+    granted = api.request("POST", "/lease", '{"ttl": 10}')
     lease = granted.json["lease"]
     assert (granted.status, granted.json) == (201, {"lease": lease, "ttl": 10.0})
-    node.request("PUT", f"/kv/leased/a?lease={lease}", b"v")
-    node.request("PUT", f"/kv/leased%FF?lease={lease}", b"v")
-    assert node.request("GET", "/kv/leased/a").json["lease"] == lease
+    api.request("PUT", f"/kv/leased/a?lease={lease}", b"v")
+    api.request("PUT", f"/kv/leased%FF?lease={lease}", b"v")
+    assert api.request("GET", "/kv/leased/a").json["lease"] == lease
 
-    node.pass_time(6)
+    api.node.pass_time(6)
     of_it = {"lease": lease, "ttl": 4.0, "granted_ttl": 10.0, "key_count": 2}
-    assert of_it in node.request("GET", "/lease").json["leases"]
-    assert node.request("PUT", f"/lease/{lease}").json == {"lease": lease, "ttl": 10.0}
-    node.pass_time(6)
-    shown = node.request("GET", f"/lease/{lease}").json
+    assert of_it in api.request("GET", "/lease").json["leases"]
+    assert api.request("PUT", f"/lease/{lease}").json == {"lease": lease, "ttl": 10.0}
+    api.node.pass_time(6)
+    shown = api.request("GET", f"/lease/{lease}").json
     assert sorted(shown.pop("keys"), key=str) == [{"key": "leased/a"}, {"key_base64": "bGVhc2Vk/w=="}]
     assert shown == of_it
-    node.pass_time(4)
-    assert node.request("GET", "/kv?prefix=leased").json["items"] == []
+    api.node.pass_time(4)
+    eventually(lambda: api.request("GET", "/kv?prefix=leased").json["items"] == [])
     for method in ("GET", "PUT", "DELETE"):
-        assert node.request(method, f"/lease/{lease}").json["code"] == "LEASE_NOT_FOUND"
+        assert api.request(method, f"/lease/{lease}").json["code"] == "LEASE_NOT_FOUND"
 
 
-def test_long_lists_are_sent_in_chunks(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    granted = [node.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
-    at_once = node.request("GET", "/lease").json
+def test_long_lists_are_sent_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    granted = [api.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
+    at_once = api.request("GET", "/lease").json
     monkeypatch.setattr(slices, "CHUNK_ITEMS", 2)
-    assert node.request("GET", "/lease").json == at_once
+    assert api.request("GET", "/lease").json == at_once
     assert {one["lease"] for one in at_once["leases"]} >= set(granted)
 
 
-def test_revoking_a_lease_deletes_its_keys(node: NodeApi) -> None:
+def test_revoking_a_lease_deletes_its_keys(api: HttpApi) -> None:
     once = {"Idempotency-Key": "grant"}
-    lease = node.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"]
-    assert node.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"] == lease
-    revision = node.request("PUT", f"/kv/revoked?lease={lease}", b"v").json["revision"]
-    answer = node.request("DELETE", f"/lease/{lease}")
+    lease = api.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"]
+    assert api.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"] == lease
+    revision = api.request("PUT", f"/kv/revoked?lease={lease}", b"v").json["revision"]
+    answer = api.request("DELETE", f"/lease/{lease}")
     assert (answer.status, answer.json) == (200, {"lease": lease, "revoked": True, "revision": revision + 1})
-    assert node.request("GET", "/kv/revoked").status == 404
+    assert api.request("GET", "/kv/revoked").status == 404
 
 
 @pytest.mark.parametrize(
@@ -64,6 +65,6 @@ def test_revoking_a_lease_deletes_its_keys(node: NodeApi) -> None:
         ("PUT", "/lease/1?ttl=5", None, "INVALID_PARAMETER"),
     ],
 )
-def test_invalid_requests_are_refused(node: NodeApi, method: str, path: str, body: str | None, code: str) -> None:
-    answer = node.request(method, path, body)
+def test_invalid_requests_are_refused(api: HttpApi, method: str, path: str, body: str | None, code: str) -> None:
+    answer = api.request(method, path, body)
     assert (answer.status, answer.json["code"]) == (400, code)

@@ -2,49 +2,39 @@
 
 from __future__ import annotations
 
-from typing import Any
+import json
 
 import pytest
 
-from fastkv._core.codes import Status
-from tests.api.http.harness import HttpApi
-
-MEMBERS = {"members": [{"id": "node-1", "role": "voter"}]}
-ASKED: list[tuple[str, str, bytes, dict[str, Any]]] = [
-    ("GET", "/cluster/members", b"", {"do": "members"}),
-    (
-        "POST", "/cluster/members", b'{"id": "d", "raft": "h:1", "http": "h:2", "vote": false, "replaces": "a"}',
-        {"do": "add", "id": "d", "raft": "h:1", "http": "h:2", "vote": False, "replaces": "a"},
-    ),
-    ("PUT", "/cluster/members/d", b'{"raft": "h:3"}', {"do": "update", "id": "d", "raft": "h:3"}),
-    ("DELETE", "/cluster/members/node%2D1", b"", {"do": "remove", "id": "node-1"}),
-    ("POST", "/cluster/members/d/promote", b"", {"do": "promote", "id": "d"}),
-    ("POST", "/cluster/leader", b"", {"do": "transfer"}),
-    ("POST", "/cluster/leader", b'{"to": "d"}', {"do": "transfer", "to": "d"}),
-]  # fmt: skip
+from fastkv.chaos.ports import free_ports
+from tests.api.http.harness import HttpApi, MakeApi
 
 
-@pytest.mark.parametrize(("method", "path", "body", "request_"), ASKED, ids=[f"{m} {p}" for m, p, _, _ in ASKED])
-def test_requests_reach_the_node(api: HttpApi, method: str, path: str, body: bytes, request_: dict[str, Any]) -> None:
-    api.service.admin_answer = (Status.OK, MEMBERS)
-    answer = api.request(method, path, body)
-    assert (answer.status, answer.json) == (200, MEMBERS)
-    assert api.service.requests == [("admin", request_)]
+def test_a_member_is_added_moved_and_removed(make_api: MakeApi) -> None:
+    def members_after(method: str, path: str, **body: object) -> dict[str, tuple[str, str]]:
+        answer = api.request(method, f"/cluster/members{path}", json.dumps(body) if body else None)
+        assert answer.status == 200, answer.json
+        return {member["id"]: (member["role"], member["raft"]) for member in answer.json["members"]}
+
+    api = make_api()
+    raft, http, moved = (f"127.0.0.1:{port}" for port in free_ports(3))
+    assert members_after("POST", "", id="n-2", raft=raft, http=http, vote=False)["n-2"] == ("learner", raft)
+    assert members_after("PUT", "/n-2", raft=moved)["n-2"] == ("learner", moved)
+    assert members_after("DELETE", "/n%2D2") == members_after("GET", "") == {"node-1": ("voter", api.node.endpoint)}
 
 
 @pytest.mark.parametrize(
-    ("status", "expected", "code"),
+    ("path", "body"),
     [
-        (Status.CHANGE_REFUSED, 409, "CHANGE_REFUSED"),
-        (Status.NO_LEADER, 503, "NO_LEADER"),
-        (Status.OUTCOME_UNKNOWN, 504, "OUTCOME_UNKNOWN"),
-        (Status.INVALID_REQUEST, 400, "INVALID_REQUEST"),
+        ("members/nobody/promote", None),
+        ("members", '{"id": "d", "raft": "127.0.0.1:1", "http": "127.0.0.1:2", "replaces": "nobody"}'),
+        ("leader", '{"to": "nobody"}'),
     ],
 )
-def test_errors_from_the_node(api: HttpApi, status: int, expected: int, code: str) -> None:
-    api.service.admin_answer = (status, {"error": "because"})
-    answer = api.request("DELETE", "/cluster/members/a")
-    assert (answer.status, answer.json) == (expected, {"error": "because", "code": code})
+def test_a_refused_change_names_the_reason(api: HttpApi, path: str, body: str | None) -> None:
+    answer = api.request("POST", f"/cluster/{path}", body)
+    assert (answer.status, answer.json["code"]) == (409, "CHANGE_REFUSED")
+    assert "nobody" in answer.json["error"]
 
 
 @pytest.mark.parametrize(
@@ -53,6 +43,7 @@ def test_errors_from_the_node(api: HttpApi, status: int, expected: int, code: st
         ("POST", "/cluster/members", b"", "INVALID_JSON"),
         ("POST", "/cluster/members", b"[]", "INVALID_JSON"),
         ("POST", "/cluster/members", b'{"id": "d", "role": "king"}', "INVALID_PARAMETER"),
+        ("POST", "/cluster/leader", b"", "CHANGE_REFUSED"),
         ("POST", "/cluster/leader", b'{"id": "d"}', "INVALID_PARAMETER"),
         ("GET", "/cluster/members?all=1", b"", "INVALID_PARAMETER"),
         ("DELETE", "/cluster/members/%zz", b"", "INVALID_PARAMETER"),
@@ -67,7 +58,6 @@ def test_errors_from_the_node(api: HttpApi, status: int, expected: int, code: st
 )
 def test_invalid_requests_are_refused(api: HttpApi, method: str, path: str, body: bytes, code: str) -> None:
     assert api.request(method, path, body).json["code"] == code
-    assert api.service.requests == []
 
 
 def test_each_path_allows_its_own_methods(api: HttpApi) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.api.http.harness import HttpApi
-from tests.api.http.node_harness import NodeApi
 
 
 @pytest.mark.parametrize("path", ["/livez", "/readyz", "/metrics", "/cluster/status", "/cluster/members", "/console"])
@@ -13,9 +12,9 @@ def test_a_trailing_slash_is_ignored(api: HttpApi, path: str) -> None:
     assert api.request("GET", f"{path}/").status == 200
 
 
-def test_a_lease_with_trailing_slashes(node: NodeApi) -> None:
-    lease = node.request("POST", "/lease/", '{"ttl": 60}').json["lease"]
-    assert node.request("DELETE", f"/lease/{lease}/").json["lease"] == lease
+def test_a_lease_with_trailing_slashes(api: HttpApi) -> None:
+    lease = api.request("POST", "/lease/", '{"ttl": 60}').json["lease"]
+    assert api.request("DELETE", f"/lease/{lease}/").json["lease"] == lease
 
 
 def test_a_key_keeps_its_trailing_slash(api: HttpApi) -> None:

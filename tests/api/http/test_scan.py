@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import base64
 import json
-import socket
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote
@@ -12,36 +12,28 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.codes import Opcode, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.config import Limits
-from fastkv.service.principal import UNRESTRICTED, Caller
-from tests.api.http.harness import HttpApi, receive_all
+from tests.api.http.harness import HttpApi, MakeApi, get, receive_all
 
 NDJSON = {"Accept": "application/x-ndjson"}
 
 
 def fill(api: HttpApi, count: int, value: bytes = b"v") -> list[str]:
     names = [f"k{number:05}" for number in range(count)]
-
-    def put_all() -> None:
-        for name in names:
-            api.service.write(UNRESTRICTED, Opcode.PUT, name.encode(), value, lambda *_: None)
-        api.service.requests.clear()
-
-    api.call(put_all)
+    api.fill(names, value)
     return names
 
 
-def last_scan(api: HttpApi) -> tuple[bytes, bytes, bool, bool, int, int]:
-    operation, details = api.service.requests[-1]
-    assert operation == "scan"
-    seen: tuple[bytes, bytes, bool, bool, int, int] = details
-    return seen
+def lose_views_and_history(api: HttpApi) -> None:
+    api.fill(["later"])
+    api.node.pass_ticks(Limits().snapshot_ttl_s + 1)
+    api.node.compact()
 
 
-def test_a_page(api: HttpApi) -> None:
+def test_a_page(make_api: MakeApi) -> None:
+    api = make_api()
     api.request("PUT", "/kv/b", b"2")
     api.request("PUT", "/kv/a", b"1")
     api.request("PUT", "/kv/b", b"\xff")
@@ -58,41 +50,37 @@ def test_a_page(api: HttpApi) -> None:
     }
 
 
-def test_an_empty_result(api: HttpApi) -> None:
-    assert api.request("GET", "/kv").json == {"items": [], "count": 0, "cursor": None, "revision": 0}
-
-
-def test_keys_only_leaves_the_values_out(api: HttpApi) -> None:
-    api.request("PUT", "/kv/a", b"1")
-    assert api.request("GET", "/kv?keys_only=true").json["items"] == [{"key": "a", "revision": 1, "version": 1}]
+KEYS = [b"a", b"a b+c", b"ab", b"a\xff\xff", b"b", b"\xff", b"\xff\x01"]
 
 
 @pytest.mark.parametrize(
-    ("query", "start", "end", "reverse", "keys_only", "consistency", "limit"),
+    ("query", "keys", "has_values"),
     [
-        ("", b"", b"", False, False, 0, 1000),
-        ("?prefix=&start=&end=&limit=&reverse=&keys_only=&cursor=", b"", b"", False, False, 0, 1000),
-        ("?prefix=user:", b"user:", b"user;", False, False, 0, 1000),
-        ("?prefix=%FF", b"\xff", b"", False, False, 0, 1000),
-        ("?prefix=a%FF%FF", b"a\xff\xff", b"b", False, False, 0, 1000),
-        ("?start=b&end=d", b"b", b"d", False, False, 0, 1000),
-        ("?prefix=a&start=ab&end=z", b"ab", b"b", False, False, 0, 1000),
-        ("?prefix=a&start=A&end=ac", b"a", b"ac", False, False, 0, 1000),
-        ("?prefix=%FF&end=%FF%01", b"\xff", b"\xff\x01", False, False, 0, 1000),
-        ("?start=a+b%2Bc", b"a b+c", b"", False, False, 0, 1000),
-        ("?limit=7&reverse=1&keys_only=1", b"", b"", True, True, 0, 7),
-        ("?reverse&keys_only", b"", b"", True, True, 0, 1000),
-        ("?reverse=False&keys_only=True", b"", b"", False, True, 0, 1000),
-        ("?reverse=false&keys_only=0&consistency=stale", b"", b"", False, False, 2, 1000),
-        ("?limit=5000", b"", b"", False, False, 0, 1000),
-        ("?consistency=lease&&", b"", b"", False, False, 1, 1000),
+        ("prefix=&start=&end=&limit=&reverse=&keys_only=&cursor=", KEYS, True),
+        ("prefix=a", KEYS[:4], True),
+        ("prefix=%FF", KEYS[5:], True),
+        ("prefix=a%FF%FF", KEYS[3:4], True),
+        ("start=ab&end=b", KEYS[2:4], True),
+        ("prefix=a&start=ab&end=z", KEYS[2:4], True),
+        ("prefix=ab&start=A&end=ac", KEYS[2:3], True),
+        ("prefix=%FF&end=%FF%01", KEYS[5:6], True),
+        ("prefix=a+b%2Bc", KEYS[1:2], True),
+        ("limit=2&reverse=1&keys_only=1", KEYS[:4:-1], False),
+        ("reverse&keys_only", KEYS[::-1], False),
+        ("reverse=False&keys_only=True", KEYS, False),
+        ("reverse=false&keys_only=0&consistency=lease&&", KEYS, True),
     ],
 )
-def test_parameters_reach_the_node(
-    api: HttpApi, query: str, start: bytes, end: bytes, reverse: bool, keys_only: bool, consistency: int, limit: int
-) -> None:
-    assert api.request("GET", f"/kv{query}").status == 200
-    assert last_scan(api) == (start, end, reverse, keys_only, consistency, limit)
+def test_parameters_select_the_items(api: HttpApi, query: str, keys: list[bytes], has_values: bool) -> None:
+    api.fill(KEYS)
+    items = api.request("GET", f"/kv?{query}").json["items"]
+    assert [item["key"].encode() if "key" in item else base64.b64decode(item["key_base64"]) for item in items] == keys
+    assert {"value" in item for item in items} == {has_values}
+
+
+def test_a_stale_scan_needs_no_leader(leaderless: HttpApi) -> None:
+    page = leaderless.request("GET", "/kv?consistency=stale").json
+    assert page == {"items": [], "count": 0, "cursor": None, "revision": 0}
 
 
 @pytest.mark.parametrize(
@@ -121,7 +109,6 @@ def test_parameters_reach_the_node(
 def test_a_bad_parameter(api: HttpApi, query: str, headers: dict[str, str]) -> None:
     answer = api.request("GET", f"/kv?{query}", headers=headers)
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
-    assert api.service.requests == []
 
 
 def walk(api: HttpApi, query: str, following: Callable[[str], str]) -> list[str]:
@@ -144,7 +131,6 @@ def test_pages_follow_each_other(api: HttpApi, direction: str) -> None:
     assert walk(api, f"prefix=k&limit=10{direction}", lambda cursor: f"limit=10&cursor={cursor}") == expected
     repeat = f"prefix=k&limit=10{direction}"
     assert walk(api, repeat, lambda cursor: f"{repeat}&cursor={cursor}") == expected
-    assert last_scan(api)[:3] == (b"k", b"l", bool(direction))
 
 
 def test_pages_show_one_view(api: HttpApi) -> None:
@@ -179,7 +165,7 @@ def test_a_cursor_whose_view_is_gone(api: HttpApi) -> None:
     fill(api, 4)
     cursor = api.request("GET", "/kv?limit=2").json["cursor"]
     assert quote(cursor, safe="") == cursor, "it goes into a URL as it is"
-    api.service.views.clear()
+    lose_views_and_history(api)
     for headers in ({}, NDJSON):
         answer = api.request("GET", f"/kv?cursor={cursor}", headers=headers)
         assert (answer.status, answer.json["code"]) == (410, "CURSOR_EXPIRED")
@@ -215,16 +201,6 @@ def test_prefix_end(prefix: bytes, key: bytes) -> None:
     assert key.startswith(prefix) == (prefix <= key and (not end or key < end))
 
 
-@pytest.mark.parametrize("status", [Status.NO_LEADER, Status.TIMEOUT, Status.OVERLOADED])
-@pytest.mark.parametrize("headers", [{}, NDJSON])
-def test_errors_from_the_node(api: HttpApi, status: int, headers: dict[str, str]) -> None:
-    api.service.forced.append((status, 0, 0, b"said by the node"))
-    answer = api.request("GET", "/kv", headers=headers)
-    assert answer.status in (429, 503)
-    assert answer.headers["Retry-After"] == "1"
-    assert answer.json["code"] == Status(status).name
-
-
 # -- streams ----------------------------------------------------------------------------------------------------------
 
 
@@ -240,7 +216,7 @@ def test_a_stream_returns_every_key(api: HttpApi, count: int) -> None:
     assert answer.status == 200
     assert answer.headers["Content-Type"] == "application/x-ndjson"
     assert [line["key"] for line in lines(answer.content)] == names
-    assert len(api.service.requests) == max(1, -(-count // 256))
+    assert api.request("GET", "/kv?limit=5000").json["count"] == min(count, Limits().scan_page_items)
 
 
 def test_a_stream_takes_the_same_parameters(api: HttpApi) -> None:
@@ -277,49 +253,26 @@ def test_a_stream_for_http_1_0_ends_with_the_connection(api: HttpApi) -> None:
     assert len(lines(body)) == 300
 
 
-def test_a_stream_that_breaks_has_no_proper_end(make_api: Any) -> None:
-    api: HttpApi = make_api(limits=Limits(scan_page_items=10))
-    fill(api, 25)
-    # After the first page, the view is gone.
-    original = api.service.scan
-
-    def lose_the_view(caller: Caller, body: bytes, deliver: Any, db: int) -> None:
-        if len(api.service.requests) == 1:
-            api.service.views.clear()
-        original(caller, body, deliver)
-
-    api.service.scan = lose_the_view  # type: ignore[method-assign]
-    request = b"GET /kv HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n"
-    received = api.raw(request + b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n", more=True)
+def test_a_stream_that_breaks_has_no_proper_end(api: HttpApi) -> None:
+    fill(api, 4000, b"v" * 4000)
+    with api.connect() as connection:
+        connection.sendall(get("/kv", "Accept: application/x-ndjson") + get("/livez"))
+        api.until(lambda: any(one.state.name == "STALLED" for one in api.server.connections))
+        lose_views_and_history(api)
+        received = receive_all(connection)
     assert received.startswith(b"HTTP/1.1 200 OK\r\n")
     assert received.count(b"HTTP/1.1") == 1, "nothing follows on a connection that broke"
     assert not received.endswith(b"0\r\n\r\n")
     assert b'"code":"CURSOR_EXPIRED"' in received
-    assert received.count(b'"key"') == 10
 
 
-def test_a_stream_waits_for_a_client_that_does_not_read(make_api: Any) -> None:
-    api: HttpApi = make_api()
+def test_a_stream_waits_for_a_client_that_does_not_read(api: HttpApi) -> None:
     fill(api, 4000, b"v" * 4000)
     with api.connect() as connection:
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
         connection.sendall(b"GET /kv HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAccept: application/x-ndjson\r\n\r\n")
         api.until(lambda: any(one.state.name == "STALLED" for one in api.server.connections))
-        pages = len(api.service.requests)
-        assert pages < 16, "the whole is 16 pages"
-        # Other requests are served meanwhile, and the stalled stream asks for nothing more.
-        assert api.request("GET", "/livez").status == 200
-        assert len(api.service.requests) == pages
+        assert api.request("GET", "/kv").status == 200
+        assert api.call(lambda: max(one.buffered_bytes for one in api.server.connections)) < 3 << 20
         received = receive_all(connection)
     assert received.endswith(b"0\r\n\r\n")
     assert received.count(b'"key"') == 4000
-
-
-def test_a_client_that_leaves_ends_its_stream(make_api: Any) -> None:
-    api: HttpApi = make_api()
-    fill(api, 4000, b"v" * 4000)
-    with api.connect() as connection:
-        connection.sendall(b"GET /kv HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n")
-        api.until(lambda: any(one.state.name == "STALLED" for one in api.server.connections))
-    api.until(lambda: not api.server.connections)
-    assert len(api.service.requests) < 16

@@ -10,7 +10,7 @@ import pytest
 from fastkv.api import receive_budget
 from fastkv.api.http import server
 from fastkv.api.http.protocol import State
-from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, release, split_responses
+from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, split_responses
 
 SHORT_S = 0.25
 
@@ -21,12 +21,13 @@ SHORT_S = 0.25
 def api(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> HttpApi:
     """Start a server that checks its time limits often."""
     monkeypatch.setattr(server, "TICK_S", 0.01)
+    monkeypatch.setattr(server, "TIME_LIMITS_S", dict(server.TIME_LIMITS_S))
     return make_api()
 
 
 def shorten_limits(api: HttpApi, *states: State) -> None:
     """Shorten time limits once a test is set up, so that they cannot expire while the client is still preparing."""
-    api.call(lambda: api.server._time_limits_s.update(dict.fromkeys(states, SHORT_S)))
+    api.call(lambda: server.TIME_LIMITS_S.update(dict.fromkeys(states, SHORT_S)))
 
 
 def test_an_idle_connection_is_closed(api: HttpApi) -> None:
@@ -82,15 +83,12 @@ def test_the_wait_for_memory_does_not_count_towards_a_request_s_time(api: HttpAp
 
 
 def test_a_request_waiting_for_the_node_is_not_disconnected(api: HttpApi) -> None:
-    api.service.hold = True
     with api.connect() as connection:
-        connection.sendall(get("/kv/a"))
-        api.until(lambda: len(api.service.held) == 1)
-        shorten_limits(api, State.IDLE, State.RECEIVING, State.STALLED, State.LINGERING)
-        began = api.server.now
-        api.until(lambda: api.server.now > began + 2 * SHORT_S)
-        release(api)
-        assert read_response(connection)[0].startswith(b"HTTP/1.1 404 ")
+        with api.in_flight(connection, put("/kv/a", b"v")):
+            shorten_limits(api, State.IDLE, State.RECEIVING, State.STALLED, State.LINGERING)
+            began = api.server.now
+            api.until(lambda: api.server.now > began + 2 * SHORT_S)
+        assert read_response(connection)[0].startswith(b"HTTP/1.1 201 ")
 
 
 def test_a_client_that_never_reads_is_disconnected(api: HttpApi) -> None:
@@ -114,48 +112,34 @@ def test_a_refused_client_that_stays_connected_is_disconnected(api: HttpApi) -> 
 # -- closing the server -----------------------------------------------------------------------------------------------
 
 
-def test_close_flushes_pending_responses(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
+def test_close_flushes_pending_responses(api: HttpApi) -> None:
     with api.connect() as idle, api.connect() as busy:
-        busy.sendall(get("/kv/a") + get("/kv/b") + b"GET /kv/c HT")
-        api.until(lambda: len(api.service.held) == 2)
-        api.loop.call_soon_threadsafe(lambda: api.loop.create_task(api.server.close(grace_s=60)))
-        assert idle.recv(1) == b""
-        with pytest.raises(ConnectionRefusedError):
-            api.connect()
-        release(api)
+        with api.in_flight(busy, put("/kv/a", b"v") * 2 + b"GET /kv/c HT", 2):
+            api.call(api.node.runtime.stop)
+            assert idle.recv(1) == b""
+            with pytest.raises(ConnectionRefusedError):
+                api.connect()
         received = receive_all(busy)
-    assert [status for status, _ in split_responses(received)] == [404, 404]
+    assert [status for status, _ in split_responses(received)] == [201, 200]
     assert received.count(b"Connection: close") == 1
-    api.until(lambda: not api.server.connections)
+    assert api.node.stop() == 0
 
 
-def test_close_does_not_wait_for_ever(make_api: MakeApi) -> None:
-    api = make_api()
-    api.service.hold = True
-    with api.connect() as connection:
-        connection.sendall(get("/kv/a"))
-        api.until(lambda: len(api.service.held) == 1)
-        api.wait(api.server.close(grace_s=0.05))
+def test_close_does_not_wait_for_ever(api: HttpApi) -> None:
+    with api.connect() as connection, api.in_flight(connection, put("/kv/a", b"v")):
+        api.node.wait(api.server.close(grace_s=0.05))
         with contextlib.suppress(ConnectionResetError):
             assert connection.recv(1) == b"", "an end without an answer"
-    release(api)
 
 
-def test_pending_responses_are_sent_after_the_client_stops_sending(make_api: MakeApi) -> None:
-    """Both come in one turn of the loop, and so does the end of what the client sends."""
-    api = make_api()
-    api.service.hold = True
+def test_pending_responses_are_sent_after_the_client_stops_sending(api: HttpApi) -> None:
+    def answer_and_end_in_one_iteration() -> None:
+        (protocol,) = api.server.connections
+        protocol.data_received(get("/kv/a") + get("/kv/b"))
+        api.node.runtime.node.pump()
+        assert protocol.eof_received(), "the loop closes the connection, with what was not written yet"
+
     with api.connect() as connection:
-        connection.sendall(get("/kv/a") + get("/kv/b"))
-        api.until(lambda: len(api.service.held) == 2)
-
-        def answer_and_end() -> None:
-            for deliver in api.service.held:
-                deliver()
-            (protocol,) = api.server.connections
-            assert protocol.eof_received(), "the loop closes the connection, with what was not written yet"
-
-        api.call(answer_and_end)
+        api.until(lambda: api.server.connections)
+        api.call(answer_and_end_in_one_iteration)
         assert len(split_responses(receive_all(connection))) == 2

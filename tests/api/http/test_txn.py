@@ -7,16 +7,15 @@ from typing import Any
 
 import pytest
 
-from tests.api.http.harness import Answer
-from tests.api.http.node_harness import NodeApi
+from tests.api.http.harness import Answer, HttpApi
 
 
-def ask(node: NodeApi, document: Any, **headers: str) -> Answer:
-    return node.request("POST", "/txn", json.dumps(document), headers)
+def ask(api: HttpApi, document: Any, **headers: str) -> Answer:
+    return api.request("POST", "/txn", json.dumps(document), headers)
 
 
-def test_every_step_reports_its_result(node: NodeApi) -> None:
-    before = node.request("PUT", "/kv/steps/a", b"5").json["revision"]
+def test_every_step_reports_its_result(api: HttpApi) -> None:
+    before = api.request("PUT", "/kv/steps/a", b"5").json["revision"]
     steps = [
         {"put": {"key": "steps/b", "value": "two", "ttl": 9}},
         {"put": {"key_base64": "/w==", "value_base64": "/g==", "prev": True}},
@@ -29,7 +28,7 @@ def test_every_step_reports_its_result(node: NodeApi) -> None:
         {"scan": {"prefix": "steps/", "limit": 1, "keys_only": True}},
         {"txn": {"if": [{"key": "steps/a", "value": "5"}], "else": [{"delete": {"key": "steps/d", "prev": True}}]}},
     ]
-    answer = ask(node, {"if": [{"key": "steps/a", "revision": before}], "then": steps})
+    answer = ask(api, {"if": [{"key": "steps/a", "revision": before}], "then": steps})
     at = before + 1
     assert (answer.status, answer.json["succeeded"], answer.json["revision"]) == (200, True, at)
     assert answer.json["results"] == [
@@ -44,7 +43,7 @@ def test_every_step_reports_its_result(node: NodeApi) -> None:
         {"items": [{"key": "steps/a", "revision": at, "version": 2}]},
         {"succeeded": False, "revision": at, "results": [{"key": "steps/d", "deleted": False, "prev": None}]},
     ]
-    assert node.request("GET", "/kv/%FF").json["value_base64"] == "/g=="
+    assert api.request("GET", "/kv/%FF").json["value_base64"] == "/g=="
 
 
 @pytest.mark.parametrize(
@@ -64,11 +63,11 @@ def test_every_step_reports_its_result(node: NodeApi) -> None:
         ({"prefix": "", "version": 1000, "op": "<"}, True),
     ],
 )
-def test_conditions(node: NodeApi, required: dict[str, Any], holds: bool) -> None:
-    node.request("PUT", "/kv/if/a", b"m")
-    node.request("DELETE", "/kv/if/b")
-    answer = ask(node, {"if": [required], "then": [{"get": "if/a"}]})
-    node.request("DELETE", "/kv/if/a")
+def test_conditions(api: HttpApi, required: dict[str, Any], holds: bool) -> None:
+    api.request("PUT", "/kv/if/a", b"m")
+    api.request("DELETE", "/kv/if/b")
+    answer = ask(api, {"if": [required], "then": [{"get": "if/a"}]})
+    api.request("DELETE", "/kv/if/a")
     assert (answer.status, answer.json["succeeded"], len(answer.json["results"])) == (200, holds, holds)
 
 
@@ -108,38 +107,38 @@ def test_conditions(node: NodeApi, required: dict[str, Any], holds: bool) -> Non
         ({"then": [{"put": {"key": "a", "value": "", "lease": 9999}}]}, "LEASE_NOT_FOUND", "lease not found"),
     ],
 )
-def test_an_error_reports_its_location(node: NodeApi, document: Any, code: str, said: str) -> None:
-    revision = node.revision()
-    answer = ask(node, document)
+def test_an_error_reports_its_location(api: HttpApi, document: Any, code: str, said: str) -> None:
+    revision = api.node.revision()
+    answer = ask(api, document)
     assert answer.json["code"] == code
     assert said in answer.json["error"]
-    assert node.revision() == revision
+    assert api.node.revision() == revision
 
 
-def test_opposite_branches_may_write_the_same_key(node: NodeApi) -> None:
+def test_opposite_branches_may_write_the_same_key(api: HttpApi) -> None:
     put = {"put": {"key": "opposite", "value": "v"}}
-    assert ask(node, {"then": [put], "else": [put]}).status == 200
+    assert ask(api, {"then": [put], "else": [put]}).status == 200
 
 
-def test_transaction_size_is_limited(node: NodeApi) -> None:
+def test_transaction_size_is_limited(api: HttpApi) -> None:
     document: Any = {}
     for _ in range(5):
         document = {"then": [{"txn": document}]}
-    assert ask(node, document).json["code"] == "TRANSACTION_TOO_LARGE"
-    assert node.request("POST", "/txn", '{"then":[{"txn":' * 100_000).json["code"] == "INVALID_JSON"
+    assert ask(api, document).json["code"] == "TRANSACTION_TOO_LARGE"
+    assert api.request("POST", "/txn", '{"then":[{"txn":' * 100_000).json["code"] == "INVALID_JSON"
 
 
-def test_a_transaction_is_applied_once(node: NodeApi) -> None:
+def test_a_transaction_is_applied_once(api: HttpApi) -> None:
     document = {"then": [{"incr": "txn/once"}, {"get": "txn/once"}]}
-    first, second = (ask(node, document, **{"Idempotency-Key": "txn"}) for _ in range(2))
+    first, second = (ask(api, document, **{"Idempotency-Key": "txn"}) for _ in range(2))
     assert first.json == second.json
-    assert node.request("GET", "/kv/txn/once").json["value"] == "1"
-    assert ask(node, {"then": [{"incr": "b"}]}, **{"Idempotency-Key": "txn"}).json["code"] == "IDEMPOTENCY_KEY_REUSED"
+    assert api.request("GET", "/kv/txn/once").json["value"] == "1"
+    assert ask(api, {"then": [{"incr": "b"}]}, **{"Idempotency-Key": "txn"}).json["code"] == "IDEMPOTENCY_KEY_REUSED"
     long = {"then": [{"put": {"key": "txn/long", "value": "v" * 5000}}, {"get": "txn/long"}]}
-    revision = ask(node, long, **{"Idempotency-Key": "long"}).json["revision"]
-    lost = ask(node, long, **{"Idempotency-Key": "long"})
+    revision = ask(api, long, **{"Idempotency-Key": "long"}).json["revision"]
+    lost = ask(api, long, **{"Idempotency-Key": "long"})
     assert (lost.status, lost.json["code"], lost.json["revision"]) == (410, "ANSWER_LOST", revision)
 
 
-def test_a_condition_of_the_header_is_refused(node: NodeApi) -> None:
-    assert ask(node, {}, **{"If-Match": '"1"'}).status == 400
+def test_a_condition_of_the_header_is_refused(api: HttpApi) -> None:
+    assert ask(api, {}, **{"If-Match": '"1"'}).status == 400
