@@ -97,6 +97,8 @@ class Invalidations:
         """Record that a client has read keys. If the table is full, invalidate the least recently read ones."""
         if (tracker := self._by_id.get(client_id)) is None:
             return
+        if tracker.prefixes and not tracker.is_changing:
+            keys, outdated = (), [(db, key) for db, key in outdated if key.startswith(tracker.prefixes)]
         max_keys = self._max_keys
         for db, key in keys:
             readers = self.readers.setdefault(key, {})

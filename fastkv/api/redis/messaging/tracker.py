@@ -80,9 +80,9 @@ class Tracker:
 
     @property
     def flags(self) -> int:
-        """The `ClientFlag`s of the next request."""
-        opted = TrackingMode.OPT_IN if self.makes_exception else TrackingMode.OPT_OUT
-        return _READER if self.is_changing or self.mode in (TrackingMode.READS, opted) else _WRITER
+        """The `ClientFlag`s of the next request. With BCAST too, only its reads show which changes follow the reply."""
+        untracked = TrackingMode.OPT_OUT if self.makes_exception else TrackingMode.OPT_IN
+        return _WRITER if self.mode in (TrackingMode.OFF, untracked) and not self.is_changing else _READER
 
     def current_permissions(self) -> tuple[object, ...]:
         """Return what the client and the receiver may read. AUTH or an administrator can change either."""

@@ -155,14 +155,16 @@ def test_a_read_of_too_many_keys_to_track_empties_the_cache_after_its_reply(serv
         assert invalidated(client) == expected
 
 
-def test_a_change_during_a_long_read_is_reported_after_it(served):
-    client, writer = tracking(served), served.connect()
+@pytest.mark.parametrize("options", ["", "BCAST"])
+def test_a_change_during_a_long_read_is_reported_after_it(served, options):
+    client, writer = tracking(served, options), served.connect()
     script = "local found = redis.call('mget', 'a', 'b') for _ = 1, 3e7 do end return found"
     client.send(request(encoded(["eval_ro", script, 0])))
     served.node.until(lambda: len(served.machine.long_reads))
     writer.replies("SET a 1")
-    assert client.answers(2) == [[None, None], [b"invalidate", [b"a"]]]
-    assert invalidated(client) == []
+    if options:
+        assert client.answer() == [b"invalidate", [b"a"]]
+    assert (client.answer(), invalidated(client)) == ([None, None], [b"a"])
 
 
 def test_a_cache_that_ignores_early_invalidations_is_never_left_stale(served):
