@@ -1,25 +1,8 @@
-"""The protocol constants that the client uses. `_core/codes.pxd` defines and explains them."""
+"""The client's protocol constants. Generated from `_core/codes.pxd` by scripts/codes.py; do not edit."""
 
 from __future__ import annotations
 
 from enum import IntEnum
-
-FRAME_HEADER_BYTES = 16
-RESULT_BYTES = 16
-MAX_KEY_BYTES = 4096
-SESSION_ENTRY_BYTES = 8
-LEASE_REQUEST_BYTES = 24
-MAX_KEYS_PER_ENTRY = 25_000
-MAX_STEPS = 25_000
-MAX_WIDE_STEPS = 2_000_000
-MAX_DEPTH = 4
-TXN_ETCD_RULES = 1
-TXN_WIDE = 2
-OPEN_SESSION = 1
-SESSION_WINDOW = 1024
-HELLO_RESTORED_MIN_VERSION = 2
-DATABASE_MIN_VERSION = 7
-PRIVATE_DB = 255
 
 
 class _Code(IntEnum):
@@ -34,9 +17,25 @@ class _Code(IntEnum):
         return member
 
 
-class Opcode(_Code):
-    """The type of a frame."""
+FRAME_HEADER_BYTES = 16
+RESULT_BYTES = 16
+MAX_KEY_BYTES = 4096
+PRIVATE_DB = 255
+SESSION_ENTRY_BYTES = 8
+LEASE_REQUEST_BYTES = 24
+MAX_WIDE_STEPS = 2_000_000
+MAX_DEPTH = 4
+TXN_ETCD_RULES = 1
+TXN_WIDE = 2
+MAX_STEPS = 25_000
+MAX_KEYS_PER_ENTRY = 25_000
+OPEN_SESSION = 1
+SESSION_WINDOW = 1024
+HELLO_RESTORED_MIN_VERSION = 2
+DATABASE_MIN_VERSION = 7
 
+
+class Opcode(_Code):
     HELLO = 0x01
     ERROR = 0x03
     PING = 0x04
@@ -79,8 +78,6 @@ class Opcode(_Code):
 
 
 class Status(_Code):
-    """The outcome of a request."""
-
     OK = 0
     KEY_NOT_FOUND = 1
     PRECONDITION_FAILED = 2
@@ -128,8 +125,6 @@ class Status(_Code):
 
 
 class Kind(_Code):
-    """The type of a log entry."""
-
     NOOP = 0
     ENTRY_PUT = 1
     ENTRY_DELETE = 2
@@ -151,8 +146,6 @@ class Kind(_Code):
 
 
 class FrameFlag(_Code):
-    """Flags in a frame's header."""
-
     RESPONSE = 0x80
     CREATED = 0x01
     FORWARDED = 0x02
@@ -161,8 +154,6 @@ class FrameFlag(_Code):
 
 
 class CommandFlag(_Code):
-    """Flags of a write command."""
-
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
@@ -173,9 +164,16 @@ class CommandFlag(_Code):
     LARGE_RESULTS = 0x20
 
 
-class LeaseOp(_Code):
-    """The operation of a lease command."""
+class KeyType(_Code):
+    TYPE_STRING = 0
+    TYPE_LIST = 1
+    TYPE_HASH = 2
+    TYPE_SET = 3
+    TYPE_SORTED_SET = 4
+    TYPE_STREAM = 5
 
+
+class LeaseOp(_Code):
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
@@ -183,8 +181,6 @@ class LeaseOp(_Code):
 
 
 class CompareTarget(_Code):
-    """What a transaction's comparison reads."""
-
     VALUE_OF = 1
     MOD_REVISION_OF = 2
     CREATE_REVISION_OF = 3
@@ -194,8 +190,6 @@ class CompareTarget(_Code):
 
 
 class Relation(_Code):
-    """The operator of a transaction's comparison."""
-
     EQUAL = 0
     NOT_EQUAL = 1
     LESS = 2
@@ -203,24 +197,18 @@ class Relation(_Code):
 
 
 class Consistency(_Code):
-    """The consistency level of a read."""
-
     LINEARIZABLE = 0
     LEASE_READ = 1
     STALE_READ = 2
 
 
 class ScanFlag(_Code):
-    """Options of a scan."""
-
     REVERSE = 0x01
     KEYS_ONLY = 0x02
     AS_OF = 0x04
 
 
 class Cause(_Code):
-    """Why a key changed."""
-
     CHANGED = 1
     DELETED = 2
     EXPIRED = 3

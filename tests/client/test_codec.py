@@ -6,7 +6,10 @@ import asyncio
 import enum
 import os
 import struct
+import subprocess
+import sys
 from collections.abc import Callable
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -82,6 +85,10 @@ def test_constants(name: str) -> None:
         return [(repr(member), str(member)) for member in found], found(999) + 0, str(found(999))
 
     assert_same(value)
+
+
+def test_the_generated_constants_are_current() -> None:
+    subprocess.run([sys.executable, Path(__file__).parents[2] / "scripts/codes.py", "--check"], check=True)
 
 
 def test_every_operation_accepts_the_same_keys_and_arguments() -> None:
