@@ -52,7 +52,7 @@ class IdleTimeout:
                     session.served_s = int(time.monotonic()) + SWEEP_S      # it may continue until the next sweep
                 elif self._is_too_long(now_s - max(connection.active_s, session.served_s)):
                     log.debug("closing the idle Redis client at %s (%s)", session.peer, REDIS_TIMEOUT)
-                    session.close()
+                    session.connection.close()
             yield
         for each in list(self._binary.connections):
             if each.silent and self._is_too_long(now_s - each.active_s):      # only Redis clients send nothing

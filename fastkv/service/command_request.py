@@ -8,9 +8,6 @@ from typing import NamedTuple
 from fastkv._core.frontend.replies import Sink
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
 
-ENCODED_REPLY = 0x40
-"""The flag of a payload that comes from the engine; see `_core/redis/requests.pxd`."""
-
 
 class CommandRequest(NamedTuple):
     """One command or, if `watches` is not None, a transaction. A command is its name followed by its arguments."""
@@ -20,8 +17,6 @@ class CommandRequest(NamedTuple):
     protocol: int = 2
     watches: Sequence[tuple[int, bytes, int]] | None = None
     """The database, key and revision of each key that must not have changed since that revision."""
-    prefix: Sequence[bytes] = ()
-    """An internal command that wraps the only command; see `node/redis/pop_recovery.py`."""
     label: bytes | None = None
     """Names the client in the slow log. Needs protocol version 9."""
     tracking: tuple[int, int] = (0, 0)
@@ -29,13 +24,12 @@ class CommandRequest(NamedTuple):
     no_touch: bool = False
     """Whether its reads do not count for LRU eviction."""
 
-    def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
+    def add_to(self, batch: CommandBatch, sink: Sink, request_id: int) -> None:
         """Append the request to a batch."""
-        commands = [[*self.prefix, *self.commands[0]]] if self.prefix else self.commands
         client_id, tracking_flags = self.tracking
-        flags |= ClientFlag.NO_TOUCH * self.no_touch
+        flags = ClientFlag.NO_TOUCH * self.no_touch
         batch.add(
-            sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags | tracking_flags,
+            sink, request_id, self.commands, db=self.db, protocol=self.protocol, flags=flags | tracking_flags,
             client_id=client_id, label=self.label, watches=self.watches,
         )  # fmt: skip
 

@@ -10,10 +10,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from fastkv._core.frontend.replies import CallbackSink, status_message
-from fastkv._core.redis.requests import ClientFlag, CommandBatch
+from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch
 from fastkv.node import Node
-from fastkv.node.redis.command_path import BlockingRequest
-from fastkv.service.command_request import ENCODED_REPLY, CommandReply, CommandRequest
+from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.encoded import Deliver
 from fastkv.service.principal import Caller
 from fastkv.service.results import Failure
@@ -30,7 +29,6 @@ class RedisCommands:
     def __init__(self, node: Node, sink_of: Callable[[Caller], CallbackSink]) -> None:
         self._node = node
         self._sink_of = sink_of
-        self.pop_recovery = node.pop_recovery
         self.activity = node.commands.engine.activity
         self.follow_changes = node.commands.follow_changes
         self.stats = node.outbox.stats
@@ -78,12 +76,6 @@ class RedisCommands:
             request.add_to(batch, sink, sink.expect(_deliver(done)))
         else:
             done(_refused(ingress.refusal(True)))
-
-    def block(self, caller: Caller, request: CommandRequest, done: Done) -> BlockingRequest:
-        """Execute a command that may block. It fails with TIMEOUT when its own timeout ends."""
-        batch, sink = CommandBatch(), self._sink_of(caller)
-        request.add_to(batch, sink, sink.expect(_deliver(done)), ClientFlag.MAY_BLOCK)
-        return self._node.commands.submit_blocking(batch)
 
 
 def _refused(status: int) -> Failure:

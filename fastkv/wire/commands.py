@@ -9,11 +9,13 @@ import struct
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.redis.requests import count_requests, decode_list, encode_list
+from fastkv._core.redis.requests import Unexecuted, count_requests, decode_list, encode_list
 
 EXECUTE_HEADER = struct.Struct("<QQQII?")
 OUTCOME_HEADER = struct.Struct("<QQIII")
 REFUSAL_BODY = struct.Struct("<QI")
+CANCELLED_CODE = 30
+"""Stands for `Unexecuted.CANCELLED` in a refusal. In other frames, this code is TIMEOUT."""
 
 
 class Execute:
@@ -69,12 +71,13 @@ def encode_outcome(origin: int, batch_id: int, first: int, count: int, payload: 
 
 def encode_refusal(origin: int, batch_id: int, executed: int, status: int) -> bytes:
     """Encode an EXECUTE_REPLY frame for a batch of which only the first `executed` requests can take effect."""
-    return encode_frame(Opcode.EXECUTE_REPLY, 0, status, batch_id, REFUSAL_BODY.pack(origin, executed))
+    code = CANCELLED_CODE if status == Unexecuted.CANCELLED else status
+    return encode_frame(Opcode.EXECUTE_REPLY, 0, code, batch_id, REFUSAL_BODY.pack(origin, executed))
 
 
-def decode_refusal(body: bytes) -> tuple[int, int]:
-    """Return the origin and `executed` of a refusal. Raises ValueError if it is invalid."""
+def decode_refusal(code: int, body: bytes) -> tuple[int, int, int]:
+    """Return the origin, `executed` and the status of a refusal. Raises ValueError if it is invalid."""
     if len(body) != REFUSAL_BODY.size:
         raise ValueError(f"invalid EXECUTE_REPLY body: a refusal of {len(body)} bytes")
     origin, executed = REFUSAL_BODY.unpack(body)
-    return origin, executed
+    return origin, executed, int(Unexecuted.CANCELLED) if code == CANCELLED_CODE else code

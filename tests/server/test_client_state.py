@@ -159,14 +159,14 @@ KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
 """How many connections hold a few megabytes, and what each of them does."""
 
 FIELDS = {
-    Session: "_deadline _held _subscribed_bytes _unconfirmed address blocked caller channels clients connection db "
+    Session: "_deadline _held _subscribed_bytes _unconfirmed address caller channels clients connection db "
     "db_unknown failed_watches id library library_version name on_cluster_port on_sentinel_port patterns peer queue "
     "queued_db service shard_channels stale started_at subscriptions sync_options watched",
     Tracker: "client id mode pending permissions prefixes redirect",
-    ClientRegistry: "_first_id backups channels counts denials fetch_scripts invalidations listing monitor pause pops "
-    "blocking_bytes_left masters run_id script_messages service sessions started_at stats stats_at_reset",
+    ClientRegistry: "_first_id backups channels counts denials fetch_scripts invalidations listing monitor pause "
+    "masters run_id script_messages service sessions started_at stats stats_at_reset",
     RedisServer: "_clients _config _encryption _listeners _next_changes _node _service _tasks connections "
-    "failover limit pops receive_budget requests",
+    "block failover limit pops receive_budget requests",
     BinaryServer: "_backups _config _disk _disks _encryption _hello_timers _limit _node _on_fatal _on_peer _redis "
     "_restored _server _service _tracing _watches connections peer_bytes receive_budget",
     HttpProtocol: "_output _parser _queue _reservation _reserved _transport caller network probes_only server since",

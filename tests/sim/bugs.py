@@ -19,12 +19,13 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.executor import Job
 from fastkv._core.redis.kept_pops import RECOVER
 from fastkv._core.redis.overlay import Overlay
+from fastkv._core.redis.requests import Unexecuted
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.peer_clocks import Age, PeerClocks
 from fastkv.node.redis.command_leader import CommandLeader, _Origin
 from fastkv.node.redis.command_path import CommandPath
-from fastkv.node.redis.pending_batch import DONE, PendingBatch
+from fastkv.node.redis.pending_batch import DONE, BlockedCommand, PendingBatch
 from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.node.requests.pending_writes import ProposalQueue
 from fastkv.node.requests.reads import ReadPath
@@ -504,8 +505,8 @@ def _() -> AbstractContextManager[Any]:
 
     def send_and_fail(self: CommandPath, pending: PendingBatch, *, is_first: bool = False) -> bool:
         is_sent = send(self, pending, is_first=is_first)
-        if pending.is_cancelled and pending.state is not DONE:
-            self._fail(pending, Status.TIMEOUT)
+        if isinstance(pending, BlockedCommand) and pending.is_cancelled and pending.state is not DONE:
+            self._fail(pending, Unexecuted.CANCELLED)
         return is_sent
 
     return mock.patch.object(CommandPath, "_send", send_and_fail)

@@ -18,7 +18,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Kind, Status
-from fastkv._core.redis.requests import encode_list
+from fastkv._core.redis.requests import Unexecuted, encode_list
 from fastkv.node.redis.command_leader import SILENT_TIMEOUTS
 from tests.reference.effects import EXPIRE, PRIVATE, Outcome, decode_effects
 from tests.reference.state_machine import State
@@ -244,10 +244,10 @@ def _logged_requests(world: World) -> set[RedisRequest]:
 
 
 def _check_reply(world: World, request: RedisRequest, executed: tuple[int, bytes] | None) -> None:
-    if request.status in (*NOT_DONE, Status.PRECONDITION_FAILED):
+    if request.status in (*NOT_DONE, Unexecuted.CANCELLED, Status.PRECONDITION_FAILED):
         if executed is not None:
             raise Violation(f"{request} was reported as not done, and entry {executed[0]} executes it")
-        if request.may_block and request.status == Status.TIMEOUT and not request.cancelled:
+        if request.status == Unexecuted.CANCELLED and not request.cancelled:
             timeout_us = float(request.commands[0][-1]) * 1e6
             if not 0 < timeout_us <= (request.returned - request.called) * world.plan.clock_rates[1] + 1000:
                 raise Violation(f"{request} timed out early")

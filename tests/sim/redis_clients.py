@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
-from fastkv.node.redis.command_path import BlockingRequest
+from fastkv.node.redis.pending_batch import BlockedCommand
 from tests.reference.effects import HEADER, decode_effects
 from tests.sim.events import MS
 from tests.sim.oracle import Violation
@@ -101,7 +101,7 @@ class RedisClient:
         self._rng = random.Random(f"redis {world.events.rng.random()}")
         self._elements = 0
         self._open: list[RedisRequest] = []
-        self._blocking: BlockingRequest | None = None
+        self._blocking: BlockedCommand | None = None
         self.process: Process | None = None
         self.requests: list[RedisRequest] = []
         self.stopped = False
@@ -236,7 +236,7 @@ class RedisClient:
             )  # fmt: skip
         self._world.batches.requests.setdefault(batch, []).extend(requests)
         if first.may_block:
-            self._blocking = path.submit_blocking(batch)
+            self._blocking = path.block(batch, round(1000 * float(first.commands[0][-1])))
 
     def _commands_for(self, process: Process, request: RedisRequest) -> list[Command]:
         return request.commands

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import Kind, Status
+from fastkv._core.redis.requests import Unexecuted
 from tests.reference.effects import EXPIRE, PRIVATE, decode_effects
 from tests.seeds import seeds
 from tests.sim.bugs import BUGS
@@ -41,8 +42,7 @@ def errors_of(world: World) -> list[RedisRequest]:
     return [
         request
         for request in requests_of(world)
-        if request.status not in (None, Status.OK, Status.PRECONDITION_FAILED)
-        and not (request.may_block and request.status == Status.TIMEOUT)
+        if request.status not in (None, Status.OK, Status.PRECONDITION_FAILED, Unexecuted.CANCELLED)
     ]
 
 
@@ -56,7 +56,7 @@ def test_seeds(number: int) -> None:
 def test_many_seeds_reach_every_outcome(first: int) -> None:
     worlds = [run(number) for number in range(first, first + BATCH)]
     statuses = Counter(request.status for world in worlds for request in requests_of(world))
-    assert {None, Status.OK, Status.TIMEOUT, Status.NO_LEADER, Status.OUTCOME_UNKNOWN} <= set(statuses)
+    assert {None, Status.OK, Unexecuted.CANCELLED, Status.NO_LEADER, Status.OUTCOME_UNKNOWN} <= set(statuses)
     entries = [entry for world in worlds for _, entry in world.oracle.applied if entry.kind == Kind.ENTRY_EFFECTS]
     effects = [effect for entry in entries for effect in decode_effects(bytes(entry.body)).effects]
     assert any(effect.key.startswith(PRIVATE + b"p") for effect in effects), "no list had pages"

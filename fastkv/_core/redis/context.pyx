@@ -22,7 +22,6 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     MAX_QUEUED_KEYS = 25_000        # that one command fetches together
-    MAX_BLOCKING_KEYS = 20_000      # of one command; the leader indexes them without a pause
     MAX_MONITORED_CALLS = 500       # of one request
 
 DENIAL = struct.Struct("<BB?H")
@@ -214,9 +213,10 @@ cdef class Context:
 
     cdef int block(self, list keys, uint8_t key_type, int64_t timeout_ms, list arguments) except -1:
         cdef bytes key
-        if len(keys) > MAX_BLOCKING_KEYS:
-            raise ReplyError(b"ERR too many keys to wait for: %d; pass at most %d" % (len(keys), MAX_BLOCKING_KEYS))
-        names = dict.fromkeys([key_bytes(self.authorize(borrow(key), self.access)) for key in keys])
+        cdef dict names = {}
+        for key in keys:
+            self.workspace.spend(4)
+            names[key_bytes(self.authorize(borrow(key), self.access))] = None
         self.blocked = list(names), key_type, timeout_ms, arguments
         return 0
 

@@ -60,11 +60,13 @@ cdef class Dispatcher(BaseConnection):
     cdef public MessageRoute route
     cdef public bint wrote          # the client made a write that this node may not have applied yet
     cdef public bint used_db        # the client has selected a database or accessed a key
-    cdef public bint finds_elements     # its last blocking command did not have to wait
+    cdef bint finds_elements        # its last blocking command did not have to wait
+    cdef readonly object blocked    # the `BlockedCommand` of the oldest request, or None
+    cdef bint is_muted              # CLIENT REPLY suppresses the reply to the only request
 
     # `is_last` means that no further input has arrived.
     cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *
-    # Send the rest of a stopped pipeline.
+    # Send the rest of a stopped pipeline, or only its oldest request if that will probably block.
     cdef int resume(self) except -1
     # Let the owner continue the open transaction, if there is one.
     cdef int hand_over_queue(self) except -1

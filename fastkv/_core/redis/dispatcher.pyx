@@ -5,7 +5,7 @@
 | on keys | it joins the connection's pipeline. A read after a write goes to the leader with it |
 | SELECT, PING, ECHO | this node executes it, and the reply waits for its turn |
 | MULTI … EXEC | the commands are queued here, and join the pipeline as one request |
-| one that may block | it is tried in the pipeline, and passed to the owner only if it has to wait |
+| one that may block | it is tried in the pipeline, and sent again alone if it has to wait |
 | PUBLISH | this node sends the message when its turn comes. After a script, it joins that in the log |
 
 Everything else, including most errors, is left to the owner (`api/redis/server.py`), one command at a time.
@@ -14,39 +14,44 @@ A connection that uses stale reads still reads its own writes. A follower may an
 reads after a write are linearizable until one of them is answered.
 """
 
-from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.decimal cimport write_decimal
 from fastkv._core.frontend.base_connection cimport BaseConnection
-from fastkv._core.frontend.request_metrics cimport record_reply
+from fastkv._core.frontend.request_metrics cimport STATUSES, record_reply
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_timeout_ms
 from fastkv._core.redis.command_table cimport EXEC_METRIC, MULTI_METRIC, find_command
 from fastkv._core.redis.context cimport (
-    SCANS, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS_ELEMENTS, RUNS_SCRIPT, WRITES,
+    AFTER_BLOCK, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS_ELEMENTS, RUNS_SCRIPT, SCANS, WRITES,
 )
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.pipeline cimport (
-    EMPTY, JOINED, MESSAGE, MIGHT_BLOCK, ORDINARY, Pipeline, Request, RequestKind, SENT, STOPPING, TRANSACTION,
-    WOULD_BLOCK,
+    EMPTY, JOINED, MESSAGE, MIGHT_BLOCK, ORDINARY, Pipeline, Request, RequestKind, SENT, STOPPED, STOPPING, TRANSACTION,
 )
 from fastkv._core.redis.requests cimport (
-    CommandBatch, ENCODED_REPLY, NO_TOUCH, RECORD_COMMAND, RECORD_TRANSACTION, TRACKED, TRACKS_READS, borrow_arguments,
-    read_arguments, write_arguments, write_borrowed,
+    CANCELLED, CommandBatch, ENCODED_REPLY, NO_TOUCH, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
+    TRACKS_READS, WOULD_BLOCK, borrow_arguments, read_arguments, write_arguments, write_borrowed,
 )
 from fastkv._core.redis.slices cimport borrow, is_option
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
+from fastkv._core.marks import mark
 from fastkv._core.redis.commands import load
+from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.requests import decode_list
 
 cdef enum:
     MAX_REQUESTS = 1 << 12          # without a reply
     MAX_TRAILER_BYTES = 1 << 18
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
+    BLOCKED_COPIES = 5              # of a blocked command, on its node and on the leader
+    AWAITED_KEY_BYTES = 300         # in the leader's index
 
 load()
 cdef Command PUBLISH = find_command(b"publish", 7), SELECT = find_command(b"select", 6), PING = find_command(b"ping", 4)
@@ -84,6 +89,11 @@ cdef class Dispatcher(BaseConnection):
         self.client.client_id = tracker_id or self.client.client_id
         self.client.flags = self.client.flags & ~<int>(TRACKED | TRACKS_READS) | flags
 
+    def take_back(self, list arguments not None, bint is_muted):
+        """Accept a command for the leader that the owner has admitted. It starts at `finish_command`."""
+        add_stopped(self, command_of(arguments), Arguments(arguments))
+        self.is_muted = is_muted
+
     cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *:
         cdef Key name = arguments.at(0)
         cdef Command command = find_command(name.at, name.nbytes)
@@ -109,6 +119,8 @@ cdef class Dispatcher(BaseConnection):
         return send_command(self, command, arguments, nbytes, ORDINARY)
 
     cdef int resume(self) except -1:
+        if self.pipeline.request(self.pipeline.head).kind == MIGHT_BLOCK and not self.finds_elements:
+            return start_blocking(self)
         cdef bint writes = self.pipeline.writes
         cdef CommandBatch batch = self.commands.open_writes() if writes else self.commands.open_reads()
         if batch is not None:
@@ -132,10 +144,12 @@ cdef class Dispatcher(BaseConnection):
         if request_id < pipeline.head:      # it has timed out
             return 0
         self.mark_dirty()
-        if not flags & ENCODED_REPLY and is_stopped_by(pipeline, request_id, status, body_bytes):
+        if pipeline.stage == STOPPED:
+            return finish_blocking(self, status, flags, Key(body, body_bytes))
+        if not flags & ENCODED_REPLY and stops_pipeline(self, request_id, status):
             return pipeline.skipped(request_id)
         while pipeline.head < request_id:   # a stopped pipeline cannot resume if a later request may have run
-            assert pipeline.stage == STOPPING
+            invariant(pipeline.stage == STOPPING, "a reply has overtaken that of an earlier request")
             self.fail_oldest(Status.OVERLOADED, b"")
         if flags & ENCODED_REPLY:
             return answer_oldest(self, status, Key(body, body_bytes))
@@ -152,7 +166,7 @@ cdef class Dispatcher(BaseConnection):
             self.owner.pops.give_back(request.ticket)
         if status == Status.PERMISSION_DENIED:
             self.owner.denied(self.session, text, request.metric)
-        cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION)
+        cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION or self.is_muted)
         self.reply_first(borrow(error))
         return finish_oldest(self, status)
 
@@ -163,7 +177,7 @@ cdef class Dispatcher(BaseConnection):
         return self.pipeline.trailers.put(reply.at, reply.nbytes)
 
     cdef int reply_first(self, Key reply) except -1:
-        if self.transport is None:
+        if self.transport is None or self.is_muted:
             return 0
         count_if_error(self, reply)
         if reply.nbytes <= LONG_REPLY_BYTES:
@@ -223,7 +237,7 @@ cdef Request* add_request(
         pipeline.label = self.label if self.commands.has_protocol_9() else None
     pipeline.batch.member_bytes += nbytes
     self.wrote |= writes
-    return pipeline.add(kind, metric, self.client.db)
+    return pipeline.add(kind, metric, self.client.db, self.stats.counts.now_us)
 
 
 cdef Verdict send_command(
@@ -247,13 +261,17 @@ cdef Verdict send_command(
         return DISPATCHED
     if command.traits & RUNS_SCRIPT:
         note_script(self, command, arguments)
-    if self.mode & KEEPS_POPS and command.traits & POPS_ELEMENTS:
-        request.ticket, prefix = self.owner.pops.new_ticket()
-        arguments = Arguments(prefix + arguments[:])
-    write_command(self.pipeline.records, arguments)
+    write_request(self, request, command, arguments)
     if stale is not None:
         self.commands.serve_stale(stale)
     return DISPATCHED
+
+
+cdef inline int write_request(Dispatcher self, Request* request, Command command, Arguments arguments) except -1:
+    if self.mode & KEEPS_POPS and command.traits & POPS_ELEMENTS:
+        request.ticket, prefix = self.owner.pops.new_ticket()
+        return write_command(self.pipeline.records, Arguments(prefix + arguments[:]))
+    return write_command(self.pipeline.records, arguments)
 
 
 cdef inline int write_command(WriteBuffer out, Arguments arguments) except -1:
@@ -268,16 +286,6 @@ cdef int note_script(Dispatcher self, Command command, arguments) except -1:
         self.pipeline.scripts = self.pipeline.scripts or set()
         self.pipeline.scripts.add(arguments[1].lower())
     return 0
-
-
-cdef Verdict try_blocking(
-    Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes, bint is_last,
-) except *:
-    if self.pipeline.stage == EMPTY and is_last and not self.finds_elements:
-        return FOR_OWNER            # it will probably wait again, and to try would only delay that
-    if not self.commands.has_protocol_9() or self.commands.refusal(True) or self.is_gone():
-        return FOR_OWNER
-    return send_command(self, command, arguments, nbytes, MIGHT_BLOCK)
 
 
 cdef Verdict run_locally(Dispatcher self, Command command, Arguments arguments) except *:
@@ -322,6 +330,84 @@ cdef Verdict send_message(Dispatcher self, Arguments arguments, Py_ssize_t nbyte
     return DISPATCHED
 
 
+# -- blocking commands -------------------------------------------------------------------------------------------------
+
+cdef Verdict try_blocking(
+    Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes, bint is_last,
+) except *:
+    # If it will probably wait again, to try it first would only delay that.
+    cdef bint is_alone = self.pipeline.stage == EMPTY and is_last and not self.finds_elements
+    if not is_alone and self.commands.has_protocol_9() and not self.commands.refusal(True) and not self.is_gone():
+        return send_command(self, command, arguments, nbytes, MIGHT_BLOCK)
+    if self.pipeline.stage != EMPTY:
+        return NOT_YET
+    if is_within_rate(self):
+        add_stopped(self, command, arguments)
+        start_blocking(self)
+    else:
+        refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
+    return DISPATCHED
+
+
+cdef int add_stopped(Dispatcher self, Command command, Arguments arguments) except -1:
+    """Add a command to the empty pipeline, as if the engine had stopped at it."""
+    cdef Pipeline pipeline = self.pipeline
+    pipeline.move(STOPPED)
+    pipeline.client, pipeline.writes = self.client, True
+    pipeline.label = self.label if self.commands.has_protocol_9() else None
+    self.wrote, self.used_db, self.finds_elements = True, True, False
+    cdef RequestKind kind = MIGHT_BLOCK if command.find_timeout(arguments) else ORDINARY
+    cdef Request* request = pipeline.add(kind, command.metric, self.client.db, self.stats.counts.now_us)
+    return write_request(self, request, command, arguments)
+
+
+cdef int start_blocking(Dispatcher self) except -1:
+    """Send the oldest request alone, so that it can wait on the leader."""
+    if not self.may_wait:
+        return finish_blocking(self, CANCELLED, 0, borrow(b""))
+    cdef Pipeline pipeline = self.pipeline
+    cdef uint64_t number = pipeline.head
+    cdef Arguments arguments = pipeline.oldest_command()
+    cdef Py_ssize_t nbytes = BLOCKED_COPIES * pipeline.record(number).nbytes + AWAITED_KEY_BYTES * arguments.count
+    blocked = self.owner.block(pipeline.blocking_batch(self), read_timeout_ms(self, arguments), nbytes)
+    if pipeline.head == number:     # it was not refused
+        self.blocked = blocked
+    return self.send()
+
+
+cdef int64_t read_timeout_ms(Dispatcher self, Arguments arguments) except -1:
+    cdef Command command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
+    cdef Key text = arguments.at(command.find_timeout(arguments))
+    try:
+        return to_timeout_ms(self.commands.reader.context, text, command.timeout_at != AFTER_BLOCK)
+    except ReplyError:
+        return 0                    # the leader reports it
+
+
+cdef int finish_blocking(Dispatcher self, uint16_t status, uint8_t flags, Key body) except -1:
+    """Reply to the request that was sent alone. Cancelling races with a push, so even a closed connection gets here."""
+    cdef uint64_t number
+    blocked = self.blocked
+    if status == CANCELLED:
+        reply_cancelled(self, b"" if blocked is None else blocked.error)
+    elif flags & ENCODED_REPLY:
+        answer_oldest(self, status, body)
+    else:
+        self.fail_oldest(status, key_bytes(body))
+    self.blocked, self.finds_elements = None, blocked is not None and not blocked.has_blocked
+    for number in range(self.pipeline.head, self.pipeline.end):     # the wait is no part of their latency
+        self.pipeline.request(number).received_us = self.stats.counts.now_us
+    return 0
+
+
+cdef int reply_cancelled(Dispatcher self, bytes error) except -1:
+    cdef bytes reply = error or (b"_\r\n" if self.client.protocol == 3 else b"*-1\r\n")
+    if self.is_gone():
+        self.close()
+    self.reply_first(borrow(reply))
+    return finish_oldest(self, Status.INVALID_REQUEST if error else Status.OK)
+
+
 # -- transactions ------------------------------------------------------------------------------------------------------
 
 cdef Verdict open_queue(Dispatcher self) except *:
@@ -347,9 +433,7 @@ cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments,
         self.queue.local_count += 1
     else:
         self.queue.traits, self.used_db = self.queue.traits | command.traits, True
-    self.stats.counts.replies[command.metric][<int>Status.OK] += 1      # not timed: EXEC has its latency
-    if self.in_flight:
-        self.end_request()
+    count_untimed(self, command.metric, Status.OK)      # EXEC has its latency
     self.reply_last(borrow(b"+QUEUED\r\n"))
     return DISPATCHED
 
@@ -427,6 +511,11 @@ cdef inline int count_reply(Dispatcher self, uint16_t metric, uint16_t status, u
     return self.end_request() if self.in_flight else 0
 
 
+cdef inline int count_untimed(Dispatcher self, uint16_t metric, uint16_t status) except -1:
+    self.stats.counts.replies[metric][min(status, STATUSES - 1)] += 1
+    return self.end_request() if self.in_flight else 0
+
+
 cdef inline int answer(Dispatcher self, uint16_t metric, Key reply) except -1:
     count_reply(self, metric, Status.OK, self.stats.counts.now_us)
     return self.reply_last(reply)
@@ -447,20 +536,23 @@ cdef bytes encode_error(Dispatcher self, uint16_t status, bytes text, bint in_tr
 
 # -- the engine's replies ----------------------------------------------------------------------------------------------
 
-cdef bint is_stopped_by(Pipeline pipeline, uint64_t number, uint16_t status, Py_ssize_t text_bytes) noexcept:
-    """Return whether a failed request will be sent again. Only the engine's statuses have no text."""
-    cdef Request* request = pipeline.request(number)
-    cdef bint would_block = status == Status.TIMEOUT and not text_bytes
-    cdef bint is_refused = status == Status.OVERLOADED and text_bytes       # as after a change of permissions
-    if pipeline.stage == SENT and request.kind == MIGHT_BLOCK and (would_block or is_refused):
-        request.kind = WOULD_BLOCK
+cdef bint stops_pipeline(Dispatcher self, uint64_t number, uint16_t status) noexcept:
+    """Return whether a request without a reply will be sent again."""
+    cdef Pipeline pipeline = self.pipeline
+    cdef bint is_refused = status == Status.OVERLOADED      # as after a change of permissions
+    if status == WOULD_BLOCK or is_refused and pipeline.stage == SENT and pipeline.request(number).kind == MIGHT_BLOCK:
+        self.finds_elements = False
         return True
-    return status == Status.OVERLOADED and (not text_bytes or pipeline.stage == STOPPING)
+    return status == SKIPPED or is_refused and pipeline.stage == STOPPING
 
 
 cdef inline int finish_oldest(Dispatcher self, uint16_t status) except -1:
     cdef Request* request = self.pipeline.request(self.pipeline.head)
-    count_reply(self, request.metric, status, request.received_us)
+    if self.blocked is not None and self.blocked.has_blocked:
+        count_untimed(self, request.metric, status)
+    else:
+        count_reply(self, request.metric, status, request.received_us)
+    self.is_muted = False
     return self.pipeline.finish_oldest(self.out)
 
 
@@ -519,10 +611,11 @@ cdef int write_array(Dispatcher self, Key encoded_list) except -1:
 cdef int write_popped(Dispatcher self, Request request, Key reply) except -1:
     self.finds_elements |= request.kind == MIGHT_BLOCK
     if request.kind == MIGHT_BLOCK and self.is_gone() and self.owner.pops.undo(
-            request.ticket, request.db, self.pipeline.oldest_command(), key_bytes(reply)):
+            request.ticket, request.db, self.pipeline.oldest_command()[:], key_bytes(reply)):
+        mark("pop returned after disconnect")
         self.close()
     elif request.ticket:
-        self.owner.pops.send(self, request.ticket, key_bytes(reply))
+        self.owner.pops.send(self, request.ticket, b"" if self.is_muted else key_bytes(reply))
     else:
         self.reply_first(reply)
     return 0

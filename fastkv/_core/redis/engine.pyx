@@ -3,7 +3,7 @@
 
 cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
-from libc.stdint cimport int64_t, uint32_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u32, store_u32
@@ -20,8 +20,8 @@ from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, TRACKED, TRACKS_READS, borrow_arguments,
-    label_of, peek_argument, read_count, read_kind, skip_request,
+    Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED, TRACKED, TRACKS_READS,
+    WOULD_BLOCK, borrow_arguments, encode_status, label_of, peek_argument, read_count, read_kind, skip_request,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
@@ -152,7 +152,7 @@ cdef class Engine:
         cdef Keyspace table = self.workspace.table
         cdef bint new_client = False, blocking = table.blocking
         cdef int kind = read_kind(&after.cursor, &after.client, &new_client)
-        cdef uint8_t status = Status.OVERLOADED
+        cdef uint16_t status = SKIPPED
         if new_client:
             after.client_bytes = 0
         self.reply.extend(REPLY_HEADER_BYTES)
@@ -181,9 +181,9 @@ cdef class Engine:
                 self.reply.length = start
                 return False
             if self.context.blocked is not None:
-                status, after.client_bytes = Status.TIMEOUT, self.client_limit_bytes
+                status, after.client_bytes = WOULD_BLOCK, self.client_limit_bytes
         store_u32(self.reply.data + start, <uint32_t>(self.reply.length - start - REPLY_HEADER_BYTES))
-        self.reply.data[start + 4] = status
+        self.reply.data[start + 4] = encode_status(status) if status else 0
         position[0] = Position(
             after.cursor, after.client, after.index + 1, after.client_bytes + self.reply.length - start, 0)
         return True

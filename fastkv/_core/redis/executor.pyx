@@ -2,6 +2,7 @@
 
 Blocked commands wait here, in arrival order for each key. After each request, the commands that it has woken run
 before the next one, as in Redis. They exist only in the leader's memory; after an election, their nodes resend them.
+A command's `Job` is its record, and `Workspace.awaited` indexes the jobs by key.
 """
 
 cimport cython
@@ -31,9 +32,12 @@ from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     ENTRY_WORK = 40_000             # about 4 ms; no further request joins an entry after this much
+    FEW_KEYS = 100                  # the keys of a job that has waited for more leave the index in slices
+    KEY_WORK = 6                    # to add a key to the index, or to remove it
 
 
 @cython.final
+@cython.no_gc
 cdef class Job:
     """A batch of requests from a node. The first `skip` of them were executed by an earlier leader."""
 
@@ -78,12 +82,13 @@ cdef class Executor:
     cdef Evictor evictor
     cdef FieldExpiry field_expiry
     cdef object queue
+    cdef dict blocked               # the jobs that wait, in order
+    cdef list ended                 # (job, its keys that are still in the index)
     cdef object woken               # blocked jobs to retry, in order
     cdef bint has_answered_woken    # in the current entry
     cdef Py_ssize_t slice_bytes
     cdef uint64_t pauses            # of the table, when the entry began
     cdef readonly Py_ssize_t queued_bytes
-    cdef readonly Py_ssize_t blocked_count
     cdef readonly Py_ssize_t request_count      # of the last run
     cdef readonly Job running       # the job whose request has paused, or None; it must not be ended
     cdef readonly list dropped      # cancelled jobs that would have blocked; the owner empties it
@@ -92,16 +97,21 @@ cdef class Executor:
 
     def __init__(self, Engine engine not None, Py_ssize_t slice_bytes=SLICE_BYTES):
         self.engine, self.workspace, self.collector = engine, engine.workspace, GarbageCollector(engine.workspace)
-        self.queue, self.woken, self.dropped = deque(), deque(), []
+        self.queue, self.woken, self.dropped, self.blocked, self.ended = deque(), deque(), [], {}, []
         self.slice_bytes, self.evictor = slice_bytes, Evictor(engine.context, engine.limiter)
         self.overlay = Overlay(engine.workspace, engine.limiter)
         self.field_expiry = FieldExpiry(engine.context, self.collector)
-        self.workspace.ready.clear()
+        self.workspace.ready, self.workspace.awaited = [], {}
+
+    @property
+    def blocked_count(self):
+        """The number of jobs that wait for a key."""
+        return len(self.blocked)
 
     @property
     def has_jobs(self):
-        """Whether any request can be executed."""
-        return bool(self.queue or self.woken or self.workspace.ready)
+        """Whether `run` has work to do for any job."""
+        return bool(self.queue or self.woken or self.workspace.ready or self.ended)
 
     @property
     def field_deadline_ms(self):
@@ -116,8 +126,7 @@ cdef class Executor:
     def remove(self, predicate):
         """Remove and return the queued and blocked jobs for which `predicate` is true."""
         cdef Job job
-        blocked = {job: None for jobs in self.workspace.awaited.values() for job in jobs}
-        removed = [job for job in (*blocked, *self.queue) if job is not self.running and predicate(job)]
+        removed = [job for job in (*self.blocked, *self.queue) if job is not self.running and predicate(job)]
         for job in removed:
             if job.keys is None:
                 self.queued_bytes -= len(job.data)
@@ -127,19 +136,36 @@ cdef class Executor:
 
     cpdef unblock(self, Job job):
         """End a job, and stop waiting for its keys."""
-        cdef dict jobs
-        for key in job.keys or ():
-            jobs = self.workspace.awaited[key]
-            del jobs[job]
-            if not jobs:
-                del self.workspace.awaited[key]
-        self.blocked_count -= job.keys is not None
+        if job.keys is not None:
+            del self.blocked[job]
+            if len(job.keys) > FEW_KEYS:
+                self.ended.append((job, job.keys))
+            else:
+                for key in job.keys:
+                    self.unindex(job, key)
         job.keys, job.finished = None, True
+
+    cdef int unindex(self, Job job, bytes key) except -1:
+        cdef dict jobs = self.workspace.awaited[key]
+        del jobs[job]
+        if not jobs:
+            del self.workspace.awaited[key]
+        return 0
+
+    cdef int unindex_ended(self) except -1:
+        """Continue with the keys of `ended`. No request starts before all are removed, which bounds the index."""
+        while self.ended and not self.is_full():
+            job, keys = self.ended[0]
+            self.unindex(job, keys.pop())
+            self.workspace.work += KEY_WORK
+            if not keys:
+                del self.ended[0]
+        return 0
 
     def wake_all(self):
         """Retry the commands that wait for any change of their keys, after entries that `run` has not created."""
         cdef Job job
-        self.woken.extend([job for jobs in self.workspace.awaited.values() for job in jobs if not job.key_type])
+        self.woken.extend([job for job in self.blocked if not job.key_type])
 
     def run(self, uint64_t now_ms):
         """Execute jobs for a few milliseconds, and then do background work. Return a batch with the entry, or None.
@@ -167,6 +193,7 @@ cdef class Executor:
     cdef int fill_entry(self) except -1:
         cdef bint is_behind = self.collector.is_behind()
         cdef Job job
+        self.unindex_ended()
         try:
             try:
                 if not is_behind:   # otherwise the writers wait for the garbage collector
@@ -264,12 +291,19 @@ cdef class Executor:
         cdef Client client = job.position.client
         cdef bint new_client = False
         keys, key_type, timeout_ms, arguments = self.engine.context.blocked
+        self.engine.context.blocked = None
         if job.keys is not None:
             return False            # it keeps its place
         if job.cancelled:
             job.finished = True
             self.dropped.append(job)
             return False
+        self.workspace.table.may_restart = False        # the request is finished, so it can only pause
+        for key in keys:
+            self.workspace.awaited.setdefault(key, {})[job] = None
+            self.workspace.work += KEY_WORK
+            self.workspace.charge()
+            self.workspace.table.spend(0)
         out.put_u64(timeout_ms)
         start = out.length
         cursor_init(&cursor, job.data, len(job.data))
@@ -279,10 +313,7 @@ cdef class Executor:
         self.queued_bytes += out.length - start - len(job.data)
         job.data, job.keys, job.key_type = (<const char*>out.data)[start:out.length], keys, key_type
         start_position(&job.position, job.data, len(job.data))
-        for key in keys:
-            self.workspace.awaited.setdefault(key, {})[job] = None
-        job.has_blocked = True
-        self.blocked_count += 1
+        self.blocked[job], job.has_blocked = None, True
         return True
 
     cdef int serve_woken(self) except -1:
@@ -311,6 +342,8 @@ cdef class Executor:
         del self.workspace.ready[0]     # only now, because the key may have been on disk
         for job in self.workspace.awaited.get(key, ()):
             self.workspace.work += 1
+            if job.finished:
+                continue
             if not job.key_type or value is not None and value.key_type == job.key_type:
                 self.woken.append(job)
                 if job.key_type and job.key_type != KeyType.TYPE_STREAM:

@@ -6,6 +6,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.requests cimport Client, CommandBatch, Member
 
 
@@ -13,7 +14,7 @@ from fastkv._core.redis.requests cimport Client, CommandBatch, Member
 #               ▲          └────► STOPPING ──► STOPPED ──► EMPTY
 #               └─────────────────────────────────┘
 #
-# A timeout empties the pipeline in any state.
+# A timeout empties the pipeline in any state. A command that will probably block takes it from EMPTY to STOPPED.
 cpdef enum Stage:
     EMPTY
     JOINED                          # it is a member of a batch, and can grow while that is open
@@ -27,7 +28,6 @@ cdef enum RequestKind:
     TRANSACTION
     MESSAGE                         # it holds the place of a PUBLISH, which this node executes at its reply
     MIGHT_BLOCK
-    WOULD_BLOCK                     # it has found nothing, and has to wait on the leader
 
 
 cdef struct Request:
@@ -61,11 +61,13 @@ cdef class Pipeline(Member):
     cdef int move(self, Stage stage) except -1
     cdef int join(self, CommandBatch batch, Sink sink, Client client, bint writes) except -1
     # Add a request, whose record the caller then appends to `records`.
-    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db) except NULL
+    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, uint32_t received_us) except NULL
     # Note that the engine has not executed a request.
     cdef int skipped(self, uint64_t number) except -1
-    # Return the arguments of the oldest request, which must be a command that can block.
-    cdef list oldest_command(self)
+    # Borrow the arguments of the oldest request, which must be a command that can block.
+    cdef Arguments oldest_command(self)
+    # Return a batch in which that command may block.
+    cdef CommandBatch blocking_batch(self, Sink sink)
     # Remove the oldest request, and append the replies that have waited for it.
     cdef int finish_oldest(self, WriteBuffer out) except -1
     cdef Key record(self, uint64_t number) noexcept

@@ -4,23 +4,26 @@ Batches are not ordered among each other, but the requests in one are. So a pipe
 is copied there when the batch closes, which keeps it in one piece however its commands have arrived.
 
 The engine *stops* a pipeline at a command that would block, and once its replies are large. The rest then joins a later
-batch. A connection therefore need not predict either case.
+batch. A connection therefore need not predict either case. The pipeline stays stopped while that command waits.
 """
 
 cimport cython
-from libc.stdint cimport uint16_t, uint64_t, uint8_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.requests cimport Client, CommandBatch, Member, read_arguments
+from fastkv._core.invariant cimport invariant
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.requests cimport Client, CommandBatch, MAY_BLOCK, Member, borrow_arguments
 from fastkv._core.redis.slices cimport skip
 
 cdef enum:
     KEEP_ARGUMENTS = 3              # before the command of a kept pop; see `kept_pops.pyx`
 
-cdef int[5] NEXT_STAGES = [1 << <int>JOINED, 1 << <int>SENT, 1 << <int>STOPPING, 1 << <int>STOPPED, 1 << <int>JOINED]
+cdef int[5] NEXT_STAGES = [
+    1 << <int>JOINED | 1 << <int>STOPPED, 1 << <int>SENT, 1 << <int>STOPPING, 1 << <int>STOPPED, 1 << <int>JOINED]
 
 
 @cython.final
@@ -44,11 +47,10 @@ cdef class Pipeline(Member):
             batch.member_bytes += self.records.length - self.request(self.head).start
         return 0
 
-    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db) except NULL:
-        assert self.stage == JOINED
+    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, uint32_t received_us) except NULL:
+        invariant(self.stage == JOINED or self.head == self.end, "a request was added to a pipeline in flight")
         cdef Request* request = <Request*>self.requests.extend(sizeof(Request))
-        request[0] = Request(
-            self.records.length, self.trailers.length, 0, self.sink.stats.counts.now_us, metric, kind, db)
+        request[0] = Request(self.records.length, self.trailers.length, 0, received_us, metric, kind, db)
         self.end += 1
         return request
 
@@ -79,11 +81,22 @@ cdef class Pipeline(Member):
             self.move(STOPPING)
         return self.move(STOPPED) if number + 1 == self.end else 0
 
-    cdef list oldest_command(self):
+    cdef Arguments oldest_command(self):
         cdef Key record = skip(self.record(self.head), 1)
+        cdef Arguments arguments = Arguments()
         cdef Cursor cursor
         cursor_init(&cursor, record.at, record.nbytes)
-        return read_arguments(&cursor)[KEEP_ARGUMENTS if self.request(self.head).ticket else 0:]
+        borrow_arguments(&cursor, arguments)
+        return Arguments(arguments[KEEP_ARGUMENTS:]) if self.request(self.head).ticket else arguments
+
+    cdef CommandBatch blocking_batch(self, Sink sink):
+        cdef CommandBatch batch = CommandBatch()
+        cdef Client client = self.client
+        cdef Key record = self.record(self.head)
+        client.db, client.flags = self.request(self.head).db, client.flags | MAY_BLOCK
+        batch.begin(sink, self.head, self.label, &client, self.request(self.head).received_us)
+        batch.requests.put(record.at, record.nbytes)
+        return batch
 
     cdef int finish_oldest(self, WriteBuffer out) except -1:
         cdef Py_ssize_t start = self.request(self.head).trailer_start

@@ -34,5 +34,6 @@ cdef int block_pop(Context c, Arguments arguments, Keys keys, uint8_t key_type, 
     if timeout_ms == NO_WAIT or not c.may_block:
         return c.reply.null_array()
     for i in range(keys.start, keys.stop):      # refuse now, not when an element arrives
+        c.workspace.spend(1)
         c.authorize(arguments.at(i), KeyAccess.WRITES)
     return c.block(arguments[keys.start:keys.stop], key_type, timeout_ms, arguments[:])

@@ -26,13 +26,14 @@ from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.frontend.resp cimport Argument, RequestReader
 from fastkv._core.internal_key cimport Key
+from fastkv._core.invariant cimport invariant
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_ingress cimport CommandIngress
 from fastkv._core.redis.dispatcher cimport (
     AFTER_MESSAGES, DISPATCHED, Dispatcher, FAST_PATH, FOR_OWNER, NOT_YET, Verdict,
 )
-from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, Request, STOPPED, WOULD_BLOCK
+from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport Client, RESUMES
 from fastkv._core.redis.slices cimport borrow
@@ -151,8 +152,20 @@ cdef class RedisConnection(Dispatcher):
     cdef int move(self, Phase phase, Rejection rejection=None) except -1:
         if phase != CLOSING and phase not in NEXT_PHASES[self.phase]:
             raise AssertionError(f"a connection cannot go from {Phase(self.phase).name} to {Phase(phase).name}")
-        assert (rejection is None) == (phase in (SERVING, CLOSING))
+        invariant((rejection is None) == (phase in (SERVING, CLOSING)), "a rejection does not match its phase")
         self.phase, self.rejection = phase, rejection
+        return 0 if self.may_wait else self.stop_waiting()
+
+    @property
+    def may_wait(self):
+        """Whether a command may wait for a key, or for the end of a pause. It may not once the connection is ending."""
+        return self.phase in (SERVING, REJECTING) and not self.eof
+
+    cdef int stop_waiting(self) except -1:
+        if self.blocked is not None:
+            self.blocked.cancel()
+        elif self.waits_for == OWNER:
+            self.session.wake_held()
         return 0
 
     cdef int wait(self, Wait before, Wait after) except -1:
@@ -196,7 +209,7 @@ cdef class RedisConnection(Dispatcher):
         cdef Pipeline pipeline = self.pipeline
         return (
             self.reader.spare_bytes + self.reader.slots * <Py_ssize_t>sizeof(Argument)
-            + self.queued_commands.capacity
+            + self.queued_commands.capacity + (0 if self.blocked is None else self.blocked.memory_bytes)
             + pipeline.requests.capacity + pipeline.records.capacity + pipeline.trailers.capacity
             + sum([MESSAGE_BYTES + len(channel) + len(text)
                    for messages in pipeline.messages.values() for _, channel, text in messages])
@@ -219,7 +232,7 @@ cdef class RedisConnection(Dispatcher):
         """Free what will never be executed. The connection itself is freed only by a full garbage collection."""
         self.reader = RequestReader(self.reader.limit_bytes)
         self.queued_commands.clear()
-        if self.pipeline.stage == STOPPED:
+        if self.pipeline.stage == STOPPED and self.blocked is None:
             self.pipeline.records.clear()
             self.pipeline.messages.clear()
         self.trim_buffers()
@@ -247,7 +260,7 @@ cdef class RedisConnection(Dispatcher):
     def eof_received(self):
         """Stay open while replies are pending: a client such as `printf … | nc` half-closes and then reads them."""
         self.eof = True
-        self.report_eof()
+        self.stop_waiting()
         return self.direct and (not self.is_idle() or self.has_backlog())
 
     def pause_writing(self):
@@ -286,7 +299,7 @@ cdef class RedisConnection(Dispatcher):
         read_clock(&self.stats.counts)
         if self.reservation is not None and self.reservation.is_complete and self.is_idle():
             self.release_memory()
-        if self.pipeline.stage == STOPPED and self.waits_for == NOTHING and not self.output_full:
+        while self.pipeline.stage == STOPPED and self.can_resume() and not self.output_full:
             self.continue_stopped()
         try:
             if self.rejection is not None:
@@ -317,7 +330,7 @@ cdef class RedisConnection(Dispatcher):
             return True
         self.reservation = self.reservation or self.owner.receive_budget.reserve(self._on_granted)
         self.reservation.is_complete = not self.is_idle()
-        if self.reservation.has_turn and self.has_requests_in_flight:
+        if self.reservation.has_turn and self.blocked is None and self.has_requests_in_flight:
             return False            # the turn is not for the commands after them
         return self.reservation.update(nbytes)
 
@@ -331,15 +344,17 @@ cdef class RedisConnection(Dispatcher):
         if self.reservation is not None and not self.transport.is_closing():
             self.process_commands()
 
+    cdef bint can_resume(self) except -1:
+        if self.pipeline.stage != STOPPED or self.blocked is not None or self.waits_for != NOTHING:
+            return False
+        return self.transport is not None and not self.transport.is_closing()
+
     cdef int continue_stopped(self) except -1:
-        cdef Request* request = self.pipeline.request(self.pipeline.head)
-        if self.transport is None or self.transport.is_closing():
-            return 0
-        if request.kind != WOULD_BLOCK:
+        if self.mode & FAST_PATH or not self.pipeline.writes:
             return self.resume()
         self.wait(NOTHING, OWNER)
-        self.owner.block(self, self.pipeline.oldest_command(), request.db)
-        return self.report_eof()
+        self.owner.hold_writes(self)
+        return 0
 
     cdef int dispatch_backlog(self) except -1:
         """Dispatch commands until one has to wait, or the slice is used up."""
@@ -402,12 +417,7 @@ cdef class RedisConnection(Dispatcher):
         if self.on_command is not None and status == Status.OK:
             self.on_command(arguments)
         reply = self.owner.command(self, arguments, status)
-        return self.report_eof() if reply is None else self.accept_reply(reply)
-
-    cdef int report_eof(self) except -1:
-        if self.eof and self.waits_for == OWNER:
-            self.owner.input_closed(self)
-        return 0
+        return 0 if reply is None else self.accept_reply(reply)
 
     cdef int reject_backlog(self) except -1:
         """Count and discard commands, and send their errors as the client reads. Stop rejecting when both are done."""
@@ -465,20 +475,13 @@ cdef class RedisConnection(Dispatcher):
     # -- replies -------------------------------------------------------------------------------------------------------
 
     cdef int accept_reply(self, bytes reply) except -1:
-        """Take the owner's reply: to the oldest request of a stopped pipeline, or else to the last command."""
+        """Take the owner's reply to the last command. For a stopped pipeline, it only says that this may continue."""
         self.wait(OWNER, NOTHING)
+        if self.can_resume():
+            return self.resume()
         self.end_request()
         reply = self.without_resend(reply)
-        self.reply_first(borrow(reply))
-        return self.finish_blocked() if self.pipeline.stage == STOPPED else 0
-
-    cdef int finish_blocked(self) except -1:
-        """Remove the request that has stopped the pipeline. Its wait is no part of the later requests' latency."""
-        cdef uint64_t number
-        read_clock(&self.stats.counts)
-        for number in range(self.pipeline.head, self.pipeline.end):
-            self.pipeline.request(number).received_us = self.stats.counts.now_us
-        return self.pipeline.finish_oldest(self.out)
+        return self.reply_first(borrow(reply))
 
     cdef bytes without_resend(self, bytes error):
         """Hold a LOADING error back, or make it NOTDONE in a pipeline."""
@@ -509,6 +512,8 @@ cdef class RedisConnection(Dispatcher):
         self.send()
         if self.transport is not None and self.waits_for == NOTHING and self.pipeline.stage in (EMPTY, STOPPED):
             self.process_commands()
+        elif self.transport is None and self.pipeline.stage == STOPPED:
+            self.drop_commands()
         return 0
 
     cdef int send(self) except -1:
@@ -558,7 +563,9 @@ cdef class RedisConnection(Dispatcher):
 
     @property
     def has_requests_in_flight(self):
-        """Whether the pipeline has requests, unless they follow one that the owner keeps blocked."""
+        """Whether the pipeline has requests, unless the owner holds them or the oldest is blocked."""
+        if self.blocked is not None:
+            return not self.blocked.is_blocked
         return self.pipeline.stage != EMPTY and self.waits_for != OWNER
 
     def finish_command(self, bytes data not None, bint last=False):

@@ -1,7 +1,7 @@
 # Batches of Redis requests, and their outcomes. See requests.pyx.
 
 cimport cython
-from libc.stdint cimport uint32_t, uint64_t, uint8_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor
@@ -15,7 +15,17 @@ cdef enum:
     RECORD_TRANSACTION = 3
     REPLY_HEADER_BYTES = 5
     OUTCOME_HEADER_BYTES = 28
+
+
+cpdef enum:
     ENCODED_REPLY = 0x40            # in the flags of `Sink.write_reply`: the body is RESP, whatever the status
+
+
+# Why a request was not executed although nothing has failed. A sink gets these in place of a `Status`; no client does.
+cpdef enum Unexecuted:
+    WOULD_BLOCK = 0x100             # it has found nothing, and its client has stopped
+    SKIPPED = 0x101                 # its client had stopped, at such a command or after large replies
+    CANCELLED = 0x102               # it has stopped waiting
 
 
 cpdef enum ClientFlag:
@@ -74,5 +84,7 @@ cdef bytes label_of(const Client* client)
 cdef int skip_request(Cursor* cursor, int kind) except -1
 # Return the first argument of the RECORD_COMMAND at the cursor, and its length. Return NULL if it has none.
 cdef const uint8_t* peek_argument(Cursor cursor, uint32_t* nbytes) noexcept
+# Return the byte that stands for a status in a reply.
+cdef uint8_t encode_status(uint16_t status) except? 0xFF
 # Send one encoded reply to waiter `index`, and return the address after it.
 cdef const uint8_t* deliver_reply(Waiters waiters, Py_ssize_t index, const uint8_t* reply) except NULL

@@ -4,6 +4,13 @@ from typing import final
 
 from fastkv._core.frontend.replies import Sink, Waiters
 
+ENCODED_REPLY: int
+
+class Unexecuted(IntEnum):
+    WOULD_BLOCK = 0x100
+    SKIPPED = 0x101
+    CANCELLED = 0x102
+
 class ClientFlag(IntEnum):
     MAY_BLOCK = 0x01
     RESUMES = 0x02
@@ -35,7 +42,7 @@ class CommandBatch:
         label: bytes | None = None,
         watches: Iterable[tuple[int, bytes, int]] | None = None,
     ) -> None: ...
-    def split(self) -> list[CommandBatch]: ...
+    def split(self, data: bytes | None = None) -> list[CommandBatch]: ...
     def fail(self, status: int, text: bytes) -> None: ...
     def deliver(self, replies: bytes, start: int, count: int) -> None: ...
 

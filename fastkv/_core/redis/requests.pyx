@@ -15,8 +15,7 @@ two kinds are *requests*, and each gets one reply: `u32 length | u8 Status | pay
 | OK | RESP; for a transaction, a list with the RESP of each command |
 | PRECONDITION_FAILED | none: a watched key has changed |
 | PERMISSION_DENIED | the denial; see `context.DENIAL` |
-| TIMEOUT | none: the command would block |
-| OVERLOADED | none: not executed, because the client has *stopped* after such a command or after large replies |
+| WOULD_BLOCK (30), SKIPPED (22) | none; see `Unexecuted` |
 | any other | a RESP error; the request has changed nothing, unless it is a script that failed |
 
 An *outcome* carries replies from the leader to the node that sent the batch, both in the log and in EXECUTE_REPLY:
@@ -38,6 +37,7 @@ from fastkv._core.cursor cimport (
 )
 from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, NAMES_SCRIPT
@@ -48,6 +48,8 @@ from fastkv._core.redis.context import DENIAL
 cdef enum:
     CLIENT_BYTES = 15
     SHA_BYTES = 40
+    WOULD_BLOCK_BYTE = 30           # outside replies, these two numbers are TIMEOUT and OVERLOADED
+    SKIPPED_BYTE = 22
 
 
 cdef class Member:
@@ -103,8 +105,8 @@ cdef class CommandBatch:
         self.members.clear()
         return 0
 
-    def split(self):
-        """Return a batch for each request."""
+    def split(self, bytes data=None):
+        """Return a batch for each request, with its user's current permissions. `data` replaces the requests."""
         cdef Client client = Client(0, NULL, 0, 0, 0, 0)
         cdef bint new_client = False
         cdef list parts = []
@@ -112,7 +114,8 @@ cdef class CommandBatch:
         cdef CommandBatch part
         cdef Waiter waiter
         cdef Cursor cursor
-        cursor_init(&cursor, self.requests.data, self.requests.length)
+        data = data or self.data
+        cursor_init(&cursor, data, len(data))
         for waiter in self.waiters.items[:self.waiters.count]:
             part, kind = CommandBatch(), read_kind(&cursor, &client, &new_client)
             start = cursor.at - 1
@@ -169,11 +172,23 @@ cdef class CommandBatch:
             at = deliver_reply(self.waiters, index, at)
 
 
+cdef uint8_t encode_status(uint16_t status) except? 0xFF:
+    invariant(status != WOULD_BLOCK_BYTE and status != SKIPPED_BYTE, "a command has failed with a reserved status")
+    return WOULD_BLOCK_BYTE if status == WOULD_BLOCK else SKIPPED_BYTE if status == SKIPPED else status
+
+
+cdef inline uint16_t decode_status(uint8_t byte) noexcept:
+    if byte == WOULD_BLOCK_BYTE:
+        return WOULD_BLOCK
+    return SKIPPED if byte == SKIPPED_BYTE else <uint16_t>byte
+
+
 cdef const uint8_t* deliver_reply(Waiters waiters, Py_ssize_t index, const uint8_t* reply) except NULL:
     cdef Waiter* waiter = &waiters.items[index]
     cdef const uint8_t* body = reply + REPLY_HEADER_BYTES
     cdef Py_ssize_t nbytes = load_u32(reply)
-    cdef uint8_t status = reply[4], flags = ENCODED_REPLY if nbytes else 0
+    cdef uint16_t status = decode_status(reply[4])
+    cdef uint8_t flags = 0 if status in (WOULD_BLOCK, SKIPPED, Status.PRECONDITION_FAILED) else ENCODED_REPLY
     cdef bytes text
     if status == Status.PERMISSION_DENIED:
         text = describe_denial((<Sink>waiter.sink).caller, (<const char*>body)[:nbytes])

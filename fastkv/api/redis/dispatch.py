@@ -21,7 +21,6 @@ from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
     acl,
-    blocking,
     client_commands,
     cluster,
     command_info,
@@ -75,6 +74,8 @@ COMMANDS |= {
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
+TAKEN_BACK = ReplySequence()
+"""The empty result for a command that has gone back to its connection, which replies to it and counts it."""
 
 
 async def dispatch(session: Session, arguments: list[bytes], over_limit: CommandError | None = None) -> Reply:
@@ -85,6 +86,9 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
     skipped, session.skip_next_reply = session.skip_next_reply, False
     try:
         result = await _execute(session, arguments, over_limit)
+        if result is TAKEN_BACK:
+            session.connection.take_back(arguments, skipped or session.replies_off)
+            return result
     except CommandError as error:
         result = error.with_traceback(None)     # a cycle through this frame would keep the arguments
         session.log_if_denied(error, arguments[0])
@@ -203,12 +207,13 @@ def _check_allowed(session: Session, command: Command) -> None:
 
 
 async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
-    if command.find_timeout(arguments):
-        return await blocking.execute(session, command, arguments, session.require_db())
     request = CommandRequest([arguments], session.require_db(), session.protocol, tracking=session.tracking)
+    is_kept = command.has(CommandTrait.POPS_ELEMENTS) and session.service.config.server.redis_pop_recovery
+    if is_kept or command.find_timeout(arguments):
+        return TAKEN_BACK
     if command.may_publish:
         await session.order_script()
     if command.writes:
-        return to_reply(await blocking.keeping_pops(session, command, request, session.write))
+        return to_reply(await session.write(request))
     stale = session.stale and not command.has(CommandTrait.SCANS)
     return to_reply(await session.read(request, stale=stale))

@@ -42,8 +42,8 @@ async def redirect_clients(clients: ClientRegistry) -> None:
     while time.monotonic() < deadline and (sessions := _movable_sessions(clients)):
         if other_primary(sessions[0]) is not None:
             for session in sessions:
-                if session.blocked is not None:
-                    session.blocked.cancel()        # its next attempt is redirected
+                if session.connection.blocked is not None:
+                    session.connection.blocked.cancel()        # its next attempt is redirected
         await asyncio.sleep(POLL_S)
 
 

@@ -35,17 +35,13 @@ class PopDeliveries:
     """The replies with kept elements that may not have reached their clients yet."""
 
     def __init__(self, recovery: PopRecovery) -> None:
-        self._recovery = recovery
+        self._recovery, self.new_ticket = recovery, recovery.new_ticket
         self._pending: list[_Delivery] = []
 
     @property
     def busy(self) -> bool:
         """Whether any delivered or undeliverable elements are still kept."""
         return bool(self._pending) or self._recovery.busy
-
-    def new_ticket(self) -> tuple[int, list[bytes]]:
-        """Return a ticket for a pop whose elements are kept, and the arguments to put before its own."""
-        return self._recovery.new_ticket()
 
     def give_back(self, ticket: int) -> None:
         """Undo or prevent a kept pop."""

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Coroutine
 from functools import partial
 from typing import Any
 
@@ -22,15 +22,17 @@ from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis import discovery, master, planned_failover
 from fastkv.api.redis.client_pause import PauseMode
-from fastkv.api.redis.commands import blocking, client_commands, multi
-from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately, observe
+from fastkv.api.redis.commands import client_commands, multi
+from fastkv.api.redis.dispatch import COMMANDS, TAKEN_BACK, dispatch, dispatch_immediately, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.messaging import pubsub
-from fastkv.api.redis.replies import CommandError, Reply, encode
+from fastkv.api.redis.pop_delivery import PopDeliveries
+from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.session import SUBSCRIPTION_COMMANDS, ClientRegistry, Session
 from fastkv.config import NodeConfig, bind_addresses
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
@@ -99,7 +101,8 @@ class RedisServer:
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
         node.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
-        self.pops = self._clients.pops
+        self.pops, self.block = PopDeliveries(node.pop_recovery), node.commands.block
+        node.commands.blocked_bytes_left = MemoryBudget.of(config.limits.memory_bytes).share(16)
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
         self._encryption = encryption
@@ -163,12 +166,11 @@ class RedisServer:
         """Close each connection after the replies to its accepted commands."""
         for connection, session in list(self.connections.items()):
             if session.on_cluster_port == on_cluster_port:
-                session.stop_blocking(gone=False)
                 connection.finish()
 
     async def settle_pops(self) -> None:
         """Wait until no popped elements are kept for this node, or the leader would return even delivered ones."""
-        while self._tasks or self._node.commands.pending or self.pops.busy:  # noqa: ASYNC110
+        while self._tasks or self._node.commands.has_batches or self.pops.busy:  # noqa: ASYNC110
             await asyncio.sleep(CLOSE_POLL_S)
 
     async def close(self) -> None:
@@ -232,10 +234,6 @@ class RedisServer:
         self._clients.remove_session(self.connections.pop(connection))
         self.limit.remove(connection)
 
-    def input_closed(self, connection: RedisConnection) -> None:
-        """Cancel the blocked command of a client that has closed its sending side, or the whole connection."""
-        self.connections[connection].stop_blocking(gone=True)
-
     def command(self, connection: RedisConnection, arguments: list[bytes], status: int = Status.OK) -> bytes | None:
         """Execute one command, or refuse it if `status` names a limit that it exceeds.
 
@@ -255,20 +253,22 @@ class RedisServer:
             if not was_queueing:
                 self._sync_session(connection, session)
             return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
-        session.command_bytes = _command_bytes(arguments)
+        session.command_bytes = TASK_BYTES + COMMAND_COPIES * strings_bytes(arguments)
         if error is None and arguments[0].lower() in SUBSCRIPTION_COMMANDS:
             if connection not in self._next_changes:
                 self._spawn(self._change_subscriptions(connection))
             self._next_changes[connection] = arguments
         else:
-            self._spawn(self._run_command(connection, arguments[0], partial(dispatch, session, arguments, error)))
+            self._spawn(self._run_command(connection, arguments, error))
         return None
 
-    def block(self, connection: RedisConnection, arguments: list[bytes], db: int) -> None:
-        """Let a command wait that has found nothing in its pipeline."""
-        connection.session.command_bytes = _command_bytes(arguments)
-        run = partial(blocking.execute, connection.session, COMMANDS[arguments[0].lower()], arguments, db)
-        self._spawn(self._run_command(connection, arguments[0], run, resumes_pipeline=True))
+    def hold_writes(self, connection: RedisConnection) -> None:
+        """Continue with a stopped pipeline once CLIENT PAUSE allows it, because it does not pass `dispatch`."""
+
+        async def wait() -> None:
+            connection.finish_command(b"", not await connection.session.wait_while_paused(PauseMode.WRITE))
+
+        self._spawn(wait())
 
     def order_script(self, connection: RedisConnection) -> None:
         """Continue with a script once the client's earlier messages are delivered."""
@@ -357,7 +357,7 @@ class RedisServer:
         try:
             while arguments := self._next_changes[connection]:
                 self._next_changes[connection] = None
-                await self._run_command(connection, arguments[0], partial(dispatch, connection.session, arguments))
+                await self._run_command(connection, arguments)
                 steps += len(arguments)
                 if steps > SMALL_STEPS:
                     steps = 0
@@ -366,19 +366,13 @@ class RedisServer:
             del self._next_changes[connection]
 
     async def _run_command(
-        self,
-        connection: RedisConnection,
-        name: bytes,
-        run: Callable[[], Awaitable[Reply]],
-        *,
-        resumes_pipeline: bool = False,
+        self, connection: RedisConnection, arguments: list[bytes], refusal: CommandError | None = None
     ) -> None:
-        session = connection.session
-        session.has_waited = is_queued = False
+        session, result = connection.session, None
         began_s, code = time.perf_counter(), "OK"       # the loop's clock counts whole milliseconds
         try:
-            result = await run()
-            reply, is_queued = encode(result, session.protocol), result is multi.QUEUED
+            result = await dispatch(session, arguments, refusal)
+            reply = encode(result, session.protocol)
             if isinstance(result, CommandError):
                 code = result.code
         except CommandError as error:
@@ -387,17 +381,10 @@ class RedisServer:
             log.exception("internal error while executing a Redis command")
             session.transaction_failed = session.queue is not None
             reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
-        seconds = None if session.has_waited or is_queued else time.perf_counter() - began_s
-        self.requests.observe(OPS.get(name.lower(), OTHER), code, seconds)
+        if result is not TAKEN_BACK:
+            seconds = None if result is multi.QUEUED else time.perf_counter() - began_s
+            self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, seconds)
         self._sync_session(connection, session)
-        if session.pop_ticket:
-            self.pops.send(connection, session.pop_ticket, reply)
-            session.pop_ticket, reply = 0, b""
-        if resumes_pipeline and self._clients.pause.mode:     # the rest would go to the engine without `dispatch`
-            if code == "OK":
-                connection.push(reply)
-                reply = b""
-            session.close_after_reply |= not await session.wait_while_paused(PauseMode.WRITE)
         session.command_bytes = 0
         session.release_if_closed()
         connection.finish_command(reply, session.close_after_reply)
@@ -408,11 +395,10 @@ class RedisServer:
 
     def _disconnect(self, session: Session) -> None:
         """Close a connection after its pending replies, because this node cannot serve."""
-        if session.may_block and session.blocked is not None:
-            loop = asyncio.get_running_loop()
-            loop.call_later(CANCEL_TIMEOUT_S, lambda: session.close() if session.blocked is not None else None)
-        session.stop_blocking(gone=False)
-        session.connection.finish(CANNOT_SERVE_REPLY)
+        connection, loop = session.connection, asyncio.get_running_loop()
+        if connection.may_wait and connection.blocked is not None:
+            loop.call_later(CANCEL_TIMEOUT_S, lambda: connection.close() if connection.blocked is not None else None)
+        connection.finish(CANNOT_SERVE_REPLY)
 
     def _tick(self) -> None:
         """Advance the command timeouts of all connections. The timer runs only while there are connections."""
@@ -455,11 +441,6 @@ class RedisServer:
     def _reject(self, connection: RedisConnection, text: str) -> None:
         connection.push(encode(CommandError(text), 2))
         connection.close()
-
-
-def _command_bytes(arguments: list[bytes]) -> int:
-    """Return the memory of a running command. One that blocks is also kept as a request, and in the leader's index."""
-    return TASK_BYTES + COMMAND_COPIES * strings_bytes(arguments)
 
 
 def _bad_request(text: str) -> bytes:

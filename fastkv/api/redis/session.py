@@ -8,7 +8,6 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
@@ -38,13 +37,12 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
-from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import format_address, is_local_client, network_of
-from fastkv.node.redis.command_path import BlockingRequest
+from fastkv.node.redis.pending_batch import BlockedCommand
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service
@@ -79,8 +77,7 @@ class Connection(Protocol):
     used_db: bool
     """Whether the client has selected a database or accessed a key."""
     route: MessageRoute
-    finds_elements: bool
-    """Whether the last blocking command did not have to wait."""
+    blocked: BlockedCommand | None
     on_input: Callable[[], None] | None
     """Called when `next_command` may have changed."""
     last_command: bytes
@@ -114,6 +111,13 @@ class Connection(Protocol):
     @property
     def has_requests_in_flight(self) -> bool:
         """Whether commands that the connection has sent to the engine itself await their replies."""
+
+    @property
+    def may_wait(self) -> bool:
+        """Whether a command may wait for long. It may not once the connection is ending."""
+
+    def take_back(self, arguments: list[bytes], is_muted: bool) -> None:
+        """Execute the current command, which may block or keep its popped elements."""
 
     def leave_fast_path(self) -> None:
         """Pass the next command to the session, which then decides again."""
@@ -153,30 +157,6 @@ class QueuedCommand(NamedTuple):
     changes_tracking: bool = False
 
 
-@dataclass(eq=False, slots=True)
-class BlockedCommand:
-    """A blocking command that has no reply yet; see `blocking`."""
-
-    request: BlockingRequest | None = None
-    cancelled: bool = False
-    error: CommandError | None = None
-    """The reply if it is cancelled, instead of the null array."""
-    was_executed: bool = True
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
-
-    @property
-    def is_blocked(self) -> bool:
-        """Whether the leader keeps it waiting."""
-        return self.request is not None and self.request.is_blocked
-
-    def cancel(self, error: CommandError | None = None) -> None:
-        """Stop waiting. The command may still get its reply."""
-        if not self.cancelled:
-            self.cancelled, self.error = True, error
-            if self.request is not None:
-                self.request.cancel()
-
-
 class ClientRegistry:
     """All Redis sessions of a node, and their shared state."""
 
@@ -185,11 +165,8 @@ class ClientRegistry:
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
         self.channels = PubSubRegistry(service.config.limits.subscriber_bytes)
-        self.pops = PopDeliveries(service.commands.pop_recovery)
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
         service.commands.scripts.budget_bytes = budget.share(16)
-        self.blocking_bytes_left = budget.share(16)
-        """For long blocked commands. The leader keeps them too, and cannot disconnect the clients of another node."""
         self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32, MAX_PEER_CHANNELS_BYTES))
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())
@@ -238,7 +215,6 @@ class ClientRegistry:
     def remove_session(self, session: Session) -> None:
         """Remove the session of a closed connection."""
         del self.sessions[session.id]
-        session.stop_blocking(gone=True)
         session.stop_observing()
         session.release_if_closed()
         run_in_slices(session.unsubscribe_incrementally())
@@ -266,15 +242,6 @@ class Session:
         """Whether the client has asked with CONFIG GET whether replicas are read-only."""
         self._dropped = False
         self.close_after_reply = False
-        self.blocked: BlockedCommand | None = None
-        self.has_waited = False
-        """Whether the current command has blocked, so that it is counted but not timed."""
-        self.may_block = True
-        """False once the connection is closing."""
-        self.gone = False
-        """Whether the client may have stopped reading, so that a popped element would be lost."""
-        self.pop_ticket = 0
-        """Identifies the kept elements in the current command's reply, if it has any; see `pop_delivery`."""
         self.in_exec = False
         """Whether EXEC is running the queued session commands."""
         self.runs_write = False
@@ -440,28 +407,10 @@ class Session:
         return to_reply(CommandReply(Status.INVALID_REQUEST if payload.startswith(b"-") else Status.OK, payload)), db
 
     @property
-    def is_blocked(self) -> bool:
-        """Whether its command waits on the leader."""
-        return self.blocked is not None and self.blocked.is_blocked
-
-    @property
     def is_waiting(self) -> bool:
         """Whether it is blocked, or held by CLIENT PAUSE. Redis reports both as blocked."""
-        return self._held is not None or self.is_blocked
-
-    def stop_blocking(self, *, gone: bool) -> None:
-        """Cancel the blocked command, if any, and let no later command block."""
-        self.may_block = False
-        self.gone |= gone
-        if self.blocked is not None:
-            self.blocked.cancel()
-        if self._held is not None:
-            self._held.set()
-
-    def close(self) -> None:
-        """Close the connection without waiting for its current command."""
-        self.stop_blocking(gone=True)
-        self.connection.close()
+        blocked = self.connection.blocked
+        return self._held is not None or (blocked is not None and blocked.is_blocked)
 
     async def confirm_state(self) -> None:
         """Wait until this node has applied all acknowledged writes."""
@@ -558,7 +507,7 @@ class Session:
     async def wait_while_paused(self, mode: PauseMode) -> bool:
         """Wait while the pause has at least this mode. Return False if the connection is closing before it ends."""
         while self.clients.pause.mode >= mode:
-            if not self.may_block:
+            if not self.connection.may_wait:
                 return False
             self.connection.push(b"")       # send the replies to the earlier commands of a pipeline
             self._held = asyncio.Event()
@@ -569,15 +518,19 @@ class Session:
     def on_pause_changed(self) -> None:
         """Send the next commands through `dispatch`, and let a held one check whether it may continue."""
         self.connection.leave_fast_path()
+        self.wake_held()
+
+    def wake_held(self) -> None:
+        """Let a held command check whether it still has to wait."""
         if self._held is not None:
             self._held.set()
 
     @property
     def may_be_writing(self) -> bool:
         """Whether a command that has started may still write. A blocked pop cannot, because no push can wake it."""
-        if self.is_blocked or self.in_exec or not self.is_open:
+        if self.in_exec or not self.is_open:
             return False
-        return self.runs_write or self.blocked is not None or self.connection.has_requests_in_flight
+        return self.runs_write or self.connection.has_requests_in_flight
 
     # -- message order -----------------------------------------------------------------------------------------------
     # PUBLISH sends its message over the peer links, and a script's messages travel in the log (docs/adr/0070).

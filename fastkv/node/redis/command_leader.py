@@ -20,7 +20,7 @@ from fastkv._core.fiber import Fiber
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.executor import Executor, Job
-from fastkv._core.redis.requests import split_outcomes
+from fastkv._core.redis.requests import Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.cluster.gossip import Gossip
@@ -199,14 +199,14 @@ class CommandLeader:
             self._send_refusal(origin, message.origin, message.batch_id, refusal)
         elif job is None:
             if unlogged is not None and not unlogged[1]:        # its node sends it again as a new batch
-                self._send_refusal(origin, message.origin, message.batch_id, (unlogged[0], int(Status.TIMEOUT)))
+                self._send_refusal(origin, message.origin, message.batch_id, (unlogged[0], int(Unexecuted.CANCELLED)))
         else:
             job.cancelled, job.heard_at = job.cancelled or message.cancel, now
             if unlogged is not None and job.is_blocked and not job.cancelled:
                 self._transport.send(origin.node_id, encode_outcome(job.origin, job.batch_id, 0, 0, unlogged[1]))
             if job.cancelled and job.is_blocked and job is not self._executor.running:
                 self._executor.unblock(job)
-                self._refuse(job, Status.TIMEOUT)
+                self._refuse(job, Unexecuted.CANCELLED)
 
     def _refuse_jobs(self, predicate: Callable[[Job], bool], status: int) -> None:
         for job in self._executor.remove(predicate):
@@ -345,7 +345,7 @@ class CommandLeader:
             self._sequencer.share()
         self._continue(has_more=executor.has_jobs or (self.busy and self._sequencer.is_drained))
         while executor.dropped:
-            self._refuse(executor.dropped.pop(), Status.TIMEOUT)
+            self._refuse(executor.dropped.pop(), Unexecuted.CANCELLED)
 
     def _continue(self, *, has_more: bool) -> None:
         if self._table.fetch_queue:

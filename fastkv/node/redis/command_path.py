@@ -19,13 +19,23 @@ from functools import partial
 from typing import Final
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.marks import mark
 from fastkv._core.redis.command_ingress import CommandIngress
-from fastkv._core.redis.requests import CommandBatch, first_request, split_outcomes
+from fastkv._core.redis.requests import CommandBatch, Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.node.redis.change_feed import ChangeFeed, Listener
 from fastkv.node.redis.command_leader import CommandLeader
-from fastkv.node.redis.pending_batch import BLOCKED, DONE, SENT, UNSENT, Attempt, BatchState, PendingBatch, Wait
+from fastkv.node.redis.pending_batch import (
+    BLOCKED,
+    DONE,
+    SENT,
+    UNSENT,
+    Attempt,
+    BatchState,
+    BlockedCommand,
+    PendingBatch,
+)
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
@@ -33,32 +43,10 @@ from fastkv.wire.commands import Execute, decode_refusal, encode_execute
 
 _MS: Final = 1_000_000
 _NEVER: Final = 1 << 62
-
-
-class BlockingRequest:
-    """A command that may wait for a key. Status.TIMEOUT means that it has stopped waiting and was not executed."""
-
-    def __init__(self, path: CommandPath, pending: PendingBatch) -> None:
-        self._path, self._pending = path, pending
-
-    @property
-    def is_blocked(self) -> bool:
-        """Whether the leader has confirmed that it waits."""
-        return self._pending.has_blocked and self._pending.state is not DONE
-
-    @property
-    def has_blocked(self) -> bool:
-        """Whether it has had to wait."""
-        return self._pending.has_blocked
-
-    @property
-    def arguments(self) -> list[bytes]:
-        """The command as it would be executed next. The leader rewrites it when it blocks."""
-        return first_request(self._pending.data)[1]
-
-    def cancel(self) -> None:
-        """Stop waiting. The leader decides between this and an element, so the real reply may still arrive."""
-        self._path.cancel(self._pending)
+RETRY_MS: Final = 20
+SHORT_COMMAND_BYTES: Final = 6 << 10
+"""The memory that every client may use for a blocked command: enough for about ten keys."""
+TOO_MANY_KEYS: Final = b"too many keys to wait for on this node; pass fewer, or raise limits.memory_bytes"
 
 
 class CommandPath:
@@ -94,7 +82,9 @@ class CommandPath:
         self._unsent: list[PendingBatch] = []
         self._active: dict[int, PendingBatch] = {}
         """The batches that have been sent, in the order of their IDs."""
-        self._blocked: dict[int, PendingBatch] = {}
+        self._blocked: dict[int, BlockedCommand] = {}
+        self.blocked_bytes_left = 0
+        """For long blocked commands. The leader keeps them too, and cannot disconnect the clients of another node."""
         self._timers: list[tuple[int, int]] = []
         """A heap of (tick, batch ID), at which to look at a blocked batch."""
         self._known_scripts: set[bytes] = set()
@@ -110,7 +100,13 @@ class CommandPath:
     def pending(self) -> int:
         """The number of requests that wait for their replies, other than blocked ones."""
         batches = [*self._unsent, *self._active.values()]
-        return sum(len(each.batch) - each.answered for each in batches if not each.has_blocked)
+        waiting = [each for each in batches if isinstance(each, BlockedCommand) and each.has_blocked]
+        return sum(len(each.batch) - each.answered for each in batches) - len(waiting)
+
+    @property
+    def has_batches(self) -> bool:
+        """Whether any accepted request waits for its reply, even a blocked one."""
+        return bool(self._unsent or self._active or self._blocked)
 
     @property
     def largest_sent_bytes(self) -> int:
@@ -137,20 +133,23 @@ class CommandPath:
         self.ingress.ingress.request_wake()
         self._accept(batch)
 
-    def submit_blocking(self, batch: CommandBatch) -> BlockingRequest:
-        """Submit a batch of one command with MAY_BLOCK."""
+    def block(self, batch: CommandBatch, timeout_ms: int, memory_bytes: int = 0) -> BlockedCommand:
+        """Submit a batch of one command with MAY_BLOCK. A timeout of 0 is infinite."""
+        blocked = BlockedCommand(batch, self._guard.stamp, self._clock(), self._withdraw)
+        blocked.timeout_ns = blocked.started_ns + timeout_ms * _MS if timeout_ms else 0
+        blocked.memory_bytes = memory_bytes
+        self.blocked_bytes_left -= max(0, memory_bytes - SHORT_COMMAND_BYTES)
         self.ingress.ingress.request_wake()
-        return BlockingRequest(self, self._accept(batch, Wait()))
-
-    def cancel(self, pending: PendingBatch) -> None:
-        """Ask the leader to end the wait of a blocking command."""
-        if pending.state is not DONE and pending.wait is not None and not pending.wait.is_cancelled:
-            pending.wait.is_cancelled = True
-            self._withdraw(pending)
-            self.ingress.ingress.request_wake()
+        if self.blocked_bytes_left < 0:
+            batch.fail(Status.INVALID_REQUEST, TOO_MANY_KEYS)
+            self._finish(blocked, Status.INVALID_REQUEST)
+        else:
+            self._queue(blocked)
+        return blocked
 
     def _withdraw(self, pending: PendingBatch) -> None:
         """Send the cancellation when the node next runs."""
+        self.ingress.ingress.request_wake()
         if pending.state is BLOCKED:
             heapq.heappush(self._timers, (self._now, pending.attempt.batch_id))
         elif pending.state is SENT:
@@ -158,14 +157,26 @@ class CommandPath:
 
     def _move(self, pending: PendingBatch, state: BatchState) -> None:
         """Change a batch's state, and the table that holds it. The caller adds to and takes from `_unsent`."""
-        before = pending.state
+        before, batch_id = pending.state, pending.attempt.batch_id
         pending.move(state)
-        if before is not UNSENT:
-            del (self._active if before is SENT else self._blocked)[pending.attempt.batch_id]
-        if state is DONE:
-            self._nbytes -= len(pending.data)
-        elif state is not UNSENT:
-            (self._active if state is SENT else self._blocked)[pending.attempt.batch_id] = pending
+        if before is SENT:
+            del self._active[batch_id]
+        elif before is BLOCKED:
+            del self._blocked[batch_id]
+        if state is SENT:
+            self._active[batch_id] = pending
+        elif state is BLOCKED and isinstance(pending, BlockedCommand):
+            self._blocked[batch_id] = pending
+
+    def _finish(self, pending: PendingBatch, status: int = 0) -> None:
+        """Forget a batch whose waiters need nothing more from this class."""
+        pending.answered = len(pending.batch)
+        self._move(pending, DONE)
+        self._nbytes -= pending.nbytes
+        if isinstance(pending, BlockedCommand):
+            self.blocked_bytes_left += max(0, pending.memory_bytes - SHORT_COMMAND_BYTES)
+            if pending.on_end is not None:
+                pending.on_end(status)
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
@@ -201,17 +212,18 @@ class CommandPath:
         leader.run(now, self.ingress.has_writes)
         self.ingress.wakes = not self.ingress.has_writes
 
-    def _accept(self, batch: CommandBatch, wait: Wait | None = None) -> PendingBatch:
-        pending = PendingBatch(batch, self._guard.stamp, self._clock(), wait)
-        self._nbytes += len(pending.data)
+    def _accept(self, batch: CommandBatch) -> None:
+        self._queue(PendingBatch(batch, self._guard.stamp, self._clock()))
+
+    def _queue(self, pending: PendingBatch) -> None:
+        self._nbytes += pending.nbytes
         status = self.ingress.ingress.refuse_writes
-        if not status and self._nbytes > max(self._parameters.waiting_limit_bytes, len(pending.data)):
+        if not status and 0 < pending.nbytes < self._nbytes and self._nbytes > self._parameters.waiting_limit_bytes:
             status = Status.OVERLOADED
-        if status or not len(batch):        # its members may have timed out
+        if status or not len(pending.batch):        # its members may have timed out
             self._fail(pending, status)
         else:
             self._unsent.append(pending)
-        return pending
 
     def _send_unsent(self) -> None:
         unsent, self._unsent = self._unsent, []
@@ -222,8 +234,11 @@ class CommandPath:
             if not pending.deadline:
                 pending.deadline = now + parameters.request_timeout_ticks
                 pending.leader_deadline = now + parameters.leader_wait_ticks
-            if pending.is_cancelled:
-                self._fail(pending, Status.TIMEOUT)
+            if isinstance(pending, BlockedCommand) and pending.stamp != self._guard.stamp:
+                mark("blocked command gets new permissions")
+                pending.data, pending.stamp = pending.batch.split(pending.data)[0].data, self._guard.stamp
+            if isinstance(pending, BlockedCommand) and pending.is_cancelled:
+                self._fail(pending, Unexecuted.CANCELLED)
             elif pending.stamp != self._guard.stamp:
                 self._fail(pending, Status.OVERLOADED)
             elif self._is_old_cluster(pending):
@@ -237,14 +252,14 @@ class CommandPath:
     def _is_old_cluster(self, pending: PendingBatch) -> bool:
         if not 0 < self.ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
             return False
-        return pending.wait is None or (bool(self._raft.leader) and self._now >= pending.leader_deadline)
+        has_waited = bool(self._raft.leader) and self._now >= pending.leader_deadline
+        return has_waited or not isinstance(pending, BlockedCommand)
 
     def _pass_to_old_cluster(self, pending: PendingBatch) -> None:
-        if pending.wait is not None:
+        if isinstance(pending, BlockedCommand):
             self._fail(pending, Status.UNSUPPORTED)
             return
-        pending.answered = len(pending.batch)
-        self._move(pending, DONE)
+        self._finish(pending)
         self.on_old_cluster(pending.batch)
 
     def _is_backing_off(self, pending: PendingBatch) -> bool:
@@ -274,8 +289,9 @@ class CommandPath:
         interval = min(parameters.status_expiry_ticks, parameters.request_timeout_ticks // 2)
         pending.attempt.repeat_at = self._now + interval
         floor = next(iter(self._active), self._last_id + 1)
-        attempt, skip = pending.attempt, pending.answered if pending.wait is None else 0
-        cancel = pending.is_cancelled or attempt.has_gap
+        attempt, skip, cancel = pending.attempt, pending.answered, pending.attempt.has_gap
+        if isinstance(pending, BlockedCommand):
+            skip, cancel = 0, cancel or pending.is_cancelled
         message = Execute(
             self._origin, attempt.batch_id, attempt.term, floor, skip, pending.stamp, cancel, pending.data
         )
@@ -315,7 +331,7 @@ class CommandPath:
             else:
                 self._deliver(body)
             return
-        origin, executed = decode_refusal(body)
+        origin, executed, status = decode_refusal(status, body)
         if origin == self._origin:
             self._refused(batch_id, executed, status)
 
@@ -363,7 +379,7 @@ class CommandPath:
             pending.batch.deliver(payload, first, count)
             pending.answered += count
             if pending.answered == len(pending.batch):
-                self._move(pending, DONE)
+                self._finish(pending)
             elif pending.attempt.refusal is not None:
                 self._refused(batch_id, pending.attempt.refusal[0], pending.attempt.refusal[1])
 
@@ -376,13 +392,9 @@ class CommandPath:
                 feed.add_declared(attempt.revision, pending.data, first, first + count)
 
     def _block(self, pending: PendingBatch, payload: bytes) -> None:
-        wait = pending.wait
-        if pending.state is BLOCKED or wait is None:
+        if pending.state is BLOCKED or not isinstance(pending, BlockedCommand):
             return
-        timeout_ms = int.from_bytes(payload[:8], "little")
-        self._nbytes += len(payload) - 8 - len(pending.data)
-        pending.data, wait.has_blocked = payload[8:], True
-        wait.timeout_ns = pending.started_ns + timeout_ms * _MS if timeout_ms else 0
+        pending.data, pending.has_blocked = payload[8:], True
         pending.attempt.repeat_at = self._now + self._parameters.request_timeout_ticks
         pending.deadline = 0
         self._move(pending, BLOCKED)
@@ -394,8 +406,12 @@ class CommandPath:
             return
         if executed > pending.answered:
             pending.attempt.refusal = (executed, status)
-        elif status == Status.TIMEOUT:      # cancelled, by the client or after a gap
+        elif status == Unexecuted.CANCELLED:        # by the client, or after a gap
             self._retry(pending, 0)
+        elif status == Status.OVERLOADED and isinstance(pending, BlockedCommand):   # as after a change of permissions
+            self._check_timeout(pending)
+            self._retry(pending, self._now + 1 + int(RETRY_MS / self._parameters.tick_ms))
+            pending.deadline = 0
         elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
             parameters = self._parameters
             self._retry(pending, self._now + min(parameters.read_retry_ticks, parameters.leader_wait_ticks // 2))
@@ -412,11 +428,10 @@ class CommandPath:
         self.ingress.ingress.request_wake()
 
     def _fail(self, pending: PendingBatch, status: int) -> None:
-        if status != Status.TIMEOUT:
+        if status != Unexecuted.CANCELLED:
             self._writes.failed += len(pending.batch) - pending.answered
         pending.batch.waiters.fail(status, pending.answered)
-        pending.answered = len(pending.batch)
-        self._move(pending, DONE)
+        self._finish(pending, status)
 
     # -- timeouts and failures -----------------------------------------------------------------------------------------
 
@@ -440,8 +455,8 @@ class CommandPath:
     def _give_up(self, pending: PendingBatch) -> None:
         """Report an unknown outcome. A blocking command is also cancelled, so that it pops no element later."""
         self._fail(pending, Status.OUTCOME_UNKNOWN)
-        if pending.wait is not None:
-            pending.wait.is_cancelled = True
+        if isinstance(pending, BlockedCommand):
+            pending.is_cancelled = True
             self._send(pending)
 
     def _run_timers(self) -> None:
@@ -450,13 +465,16 @@ class CommandPath:
             if blocked is not None:
                 self._check_blocked(blocked)
 
-    def _check_blocked(self, pending: PendingBatch) -> None:
+    def _check_timeout(self, pending: BlockedCommand) -> int:
+        """Mark a command as cancelled if its time is over. Return the nanoseconds that remain."""
+        left_ns = pending.timeout_ns - self._clock() if pending.timeout_ns else _NEVER
+        pending.is_cancelled = pending.is_cancelled or left_ns <= 0
+        return left_ns
+
+    def _check_blocked(self, pending: BlockedCommand) -> None:
         """End the wait of a blocked command if that is due, repeat it now and then, and set its next timer."""
         now, parameters = self._now, self._parameters
-        wait = pending.wait
-        assert wait is not None, "only such a batch can block"
-        left_ns = wait.timeout_ns - self._clock() if wait.timeout_ns else _NEVER
-        wait.is_cancelled = wait.is_cancelled or left_ns <= 0
+        left_ns = self._check_timeout(pending)
         if pending.is_cancelled or pending.attempt.has_gap:
             if not pending.deadline:
                 pending.deadline, pending.attempt.repeat_at = now + parameters.request_timeout_ticks, now

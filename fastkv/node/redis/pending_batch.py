@@ -10,6 +10,7 @@ executed. Each time that it is sent, it gets a new `Attempt`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
 from typing import Final
 
@@ -48,37 +49,20 @@ class Attempt:
         """The names of the scripts whose sources its first frame carried."""
 
 
-class Wait:
-    """The state of a command that may block. It outlasts attempts."""
-
-    def __init__(self) -> None:
-        self.has_blocked = self.is_cancelled = False
-        self.timeout_ns = 0
-        """When it stops waiting; 0 for never."""
-
-
 NO_ATTEMPT: Final = Attempt(0, 0, "")
 
 
 class PendingBatch:
-    """A batch with requests that have no reply yet. `wait` is None unless its only command may block."""
+    """A batch with requests that have no reply yet."""
 
-    def __init__(self, batch: CommandBatch, stamp: int, started_ns: int, wait: Wait | None) -> None:
-        self.batch, self.data, self.stamp, self.started_ns, self.wait = batch, batch.data, stamp, started_ns, wait
+    def __init__(self, batch: CommandBatch, stamp: int, started_ns: int) -> None:
+        self.batch, self.data, self.stamp, self.started_ns = batch, batch.data, stamp, started_ns
         self.state = UNSENT
         self.attempt = NO_ATTEMPT
         """The latest one."""
         self.answered = self.leader_deadline = self.deadline = 0
-
-    @property
-    def is_cancelled(self) -> bool:
-        """Whether its command must stop waiting."""
-        return self.wait is not None and self.wait.is_cancelled
-
-    @property
-    def has_blocked(self) -> bool:
-        """Whether any leader has let its command wait."""
-        return self.wait is not None and self.wait.has_blocked
+        self.nbytes = len(self.data)
+        """What it counts towards the node's limit for waiting requests."""
 
     def move(self, state: BatchState) -> None:
         """Change the state. Raises AssertionError if that is not allowed."""
@@ -88,9 +72,42 @@ class PendingBatch:
         elif state is SENT:
             is_allowed = before is UNSENT and self.answered < len(self.batch)
         elif state is BLOCKED:
-            is_allowed = before is SENT and self.wait is not None
+            is_allowed = before is SENT and isinstance(self, BlockedCommand)
         else:
             is_allowed = before is SENT or before is BLOCKED
         if not is_allowed:
             raise AssertionError(f"a batch with {self.answered} replies cannot go from {before.name} to {state.name}")
         self.state = state
+
+
+class BlockedCommand(PendingBatch):
+    """A batch of one command that may wait for its keys: all that a node records about a blocked client.
+
+    `data` has the command and its keys, as the leader has rewritten it for the next attempt. The waiter gets the reply,
+    a failure, or `Unexecuted.CANCELLED`.
+    """
+
+    def __init__(
+        self, batch: CommandBatch, stamp: int, started_ns: int, withdraw: Callable[[BlockedCommand], None]
+    ) -> None:
+        super().__init__(batch, stamp, started_ns)
+        self._withdraw = withdraw
+        self.nbytes = self.memory_bytes = 0     # it has a budget of its own, so that it cannot keep a push out
+        self.timeout_ns = 0
+        """When it stops waiting; 0 for never."""
+        self.has_blocked = self.is_cancelled = False
+        self.error = b""
+        """The RESP for its client if it is cancelled, instead of nil."""
+        self.on_end: Callable[[int], object] | None = None
+        """Receives its failure, or OK if it was executed."""
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a leader has confirmed that it waits."""
+        return self.has_blocked and self.state is not DONE
+
+    def cancel(self, error: bytes = b"") -> None:
+        """Stop waiting. The leader decides between this and an element, so the real reply may still arrive."""
+        if self.state is not DONE and not self.is_cancelled:
+            self.is_cancelled, self.error = True, error
+            self._withdraw(self)

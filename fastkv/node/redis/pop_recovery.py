@@ -14,7 +14,7 @@ from fastkv._core.codes import EFFECTS_MIN_VERSION, PIPELINING_MIN_VERSION, Stat
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.kept_pops import KEEP, RECOVER, RELEASE, RETURN
-from fastkv._core.redis.requests import decode_list, encode_list
+from fastkv._core.redis.requests import ENCODED_REPLY, decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters
@@ -108,15 +108,17 @@ class PopRecovery:
                 batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
 
     def _pushed(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == Status.OUTCOME_UNKNOWN:
-            payload = b"-" + payload        # an ordinary push must not be repeated
-        self._answered(command, status, flags, revision, b":0" if status == Status.OK else payload)
+        if status == Status.OUTCOME_UNKNOWN:        # an ordinary push must not be repeated
+            self._in_flight -= 1
+            _log_loss(command, payload.decode())
+        else:
+            self._answered(command, status, flags, revision, b":0" if status == Status.OK else payload)
 
     def _answered(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
         self._in_flight -= 1
         if _has_record(command) and status == Status.OK:
             self.release(int.from_bytes(command[2], "big"))
-        elif _has_record(command) and payload.startswith(b"-"):
+        elif _has_record(command) and flags & ENCODED_REPLY:
             _log_loss(command, payload[1:].decode().strip())
             return
         if status == Status.OK and (count := int(payload[1:])):
@@ -124,7 +126,7 @@ class PopRecovery:
             log.warning("returned %d popped elements that %s may not have delivered", count, command[1].decode())
         elif status != Status.OK:
             self._retry_at = self._now + self._parameters.status_ticks
-            if payload.startswith(b"-"):
+            if flags & ENCODED_REPLY:
                 log.error("cannot return popped list elements, and will retry: %s", payload[1:].decode().strip())
         if command[0] == RECOVER:
             self._recovering.discard(command[1])        # the leader continues while the holder has records

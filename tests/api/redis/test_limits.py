@@ -141,10 +141,6 @@ def test_a_command_in_python_limits_its_arguments_or_handles_them_in_slices(conn
     assert is_error(conn("EXEC"), "EXECABORT")
 
 
-def test_a_command_waits_for_a_limited_number_of_keys(conn: Client) -> None:
-    assert is_error(conn("BLPOP", *["k"] * 20_001, 0), "too many keys to wait for")
-
-
 def test_the_keys_of_cursors_are_limited_by_size() -> None:
     cursors = ScanCursors()
     issued = [cursors.remember(b"%4096d" % number) for number in range(2000) for _ in range(2)]

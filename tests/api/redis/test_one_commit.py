@@ -91,5 +91,5 @@ def test_the_pops_of_a_client_that_has_gone_are_returned_and_its_message_is_sent
         served.submit(worker, "BLPOP q 0", "BLPOP q 0", "MULTI", "INCR n", "PUBLISH c done", "EXEC")
         served.node.call(served.session(worker).connection.abort)
     assert other.answer()[2] == b"done"
-    served.node.until(lambda: served.service.commands.pop_recovery.returned_count == 2)
+    served.node.until(lambda: served.node.runtime.node.pop_recovery.returned_count == 2)
     assert other.replies("LRANGE q 0 -1") == [[b"a", b"b", b"c"]]

@@ -67,10 +67,10 @@ def test_undelivered_elements_are_returned_once_and_in_order(served, before, pop
         worker.send(*pops)
         served.node.until(lambda: log.last_index > index)
         if fault == "closed":
-            served.node.call(session.close)
+            served.node.call(session.connection.close)
             assert worker.ended()
         else:
             served.node.pass_ticks(10)
             assert str(worker.answer()).startswith("UNCERTAIN")
     assert (remaining(served), kept_records(served)) == ([b"a", b"b", b"c"], 0)
-    assert served.service.commands.pop_recovery.returned_count == count
+    assert served.node.runtime.node.pop_recovery.returned_count == count

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION, Status
+from fastkv._core.redis.requests import Unexecuted
 from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
@@ -47,7 +48,7 @@ def _format_client(session: Session) -> str:
         "watch": len(session.watched),
         "qbuf": io["qbuf"],
         "qbuf-free": io["qbuf-free"],
-        "argv-mem": session.command_bytes,
+        "argv-mem": blocked.memory_bytes if (blocked := session.connection.blocked) else session.command_bytes,
         "multi-mem": queued_bytes,
         "rbs": io["rbs"],
         "rbp": io["rbs"],       # the buffer keeps the size of its peak
@@ -255,7 +256,7 @@ def _kill_local(sessions: list[Session], arguments: Sequence[bytes], session: Se
             if each is session:
                 each.close_after_reply = True
             else:
-                each.close()
+                each.connection.close()
     return killed
 
 
@@ -324,12 +325,13 @@ async def _unblock_local(sessions: list[Session], arguments: Sequence[bytes]) ->
         raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     client = parse_int64(arguments[0])
     session = next((each for each in sessions if each.id == client), None)
-    if session is None or (blocked := session.blocked) is None or blocked.cancelled:
+    if session is None or (blocked := session.connection.blocked) is None or blocked.is_cancelled:
         return False
-    blocked.cancel(CommandError("UNBLOCKED client unblocked via CLIENT UNBLOCK") if reason == b"error" else None)
+    ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+    blocked.on_end = ended.set_result
+    blocked.cancel(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n" if reason == b"error" else b"")
     async with session.timeout(Status.OUTCOME_UNKNOWN):
-        await blocked.ended.wait()
-    return not blocked.was_executed
+        return await asyncio.shield(ended) == Unexecuted.CANCELLED
 
 
 async def pause(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -206,7 +206,7 @@ async def _keys_in_slot(session: Session, slot: int) -> AsyncIterator[bytes]:
                 yield key
         if not page.cursor:
             return
-        if not session.may_block:
+        if not session.connection.may_wait:
             raise CommandError("NOTDONE the connection is closing; try another node")
         request = replace(request, cursor=page.cursor)
         await pause()

@@ -57,7 +57,7 @@ async def flush_all(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def _flush(session: Session, command: list[bytes], databases: Sequence[int]) -> Reply:
     prefix = [DIRECT_FLUSH, b"%d" % databases[0], b"%d" % (databases[-1] + 1)]
-    request = CommandRequest([command], prefix=prefix, tracking=session.tracking)
+    request = CommandRequest([[*prefix, *command]], tracking=session.tracking)
     with session.shared_deadline():
         try:
             return to_reply(await session.write(request))

@@ -129,7 +129,7 @@ async def _open_transfer(session: Session, backups: BackupServer) -> socket.sock
     try:
         await asyncio.wait([opened], timeout=KEEPALIVE_S)
         while not opened.done():
-            if not session.may_block:
+            if not session.connection.may_wait:
                 raise CommandError("NOTDONE the connection is closing; try another node")
             session.connection.push(b"\n")
             await asyncio.wait([opened], timeout=KEEPALIVE_S)
@@ -144,11 +144,11 @@ async def _open_transfer(session: Session, backups: BackupServer) -> socket.sock
 async def _relay(session: Session, backups: BackupServer, source: socket.socket) -> None:
     """Send what arrives on `source`, as fast as the client reads and the bandwidth limit allows."""
     loop, connection = asyncio.get_running_loop(), session.connection
-    while session.may_block and (chunk := await loop.sock_recv(source, CHUNK_BYTES)):
+    while session.connection.may_wait and (chunk := await loop.sock_recv(source, CHUNK_BYTES)):
         sent_at = loop.time()
         connection.push(chunk)
         await asyncio.sleep(len(chunk) / backups.bytes_per_s_each)
-        while session.may_block and connection.unread > CHUNK_BYTES:    # there is no callback for an empty buffer
+        while connection.may_wait and connection.unread > CHUNK_BYTES:    # there is no callback for an empty buffer
             if loop.time() - sent_at > STALLED_S:
                 log.warning("aborting an RDB transfer: the client has read nothing for %d s", STALLED_S)
                 connection.abort()

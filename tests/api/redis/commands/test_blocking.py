@@ -7,9 +7,9 @@ import socket
 import pytest
 
 from fastkv._core.codes import Status
-from fastkv.service.results import Failure
 from tests.api.redis.client import Client
 from tests.api.redis.served import Served
+from tests.marks import expect_mark
 
 
 def test_a_pipeline_continues_after_its_blocked_command(served):
@@ -67,6 +67,7 @@ def test_a_node_that_stops_serving_does_not_wait_for_a_blocked_command(served, c
     assert worker.ended()
 
 
+@expect_mark("pop returned after disconnect")
 def pop_and_disconnect(served: Served, worker: Client, pop: str) -> None:
     """Close a connection after the execution of its blocking command, but before the reply."""
     session, log = served.session(worker), served.node.runtime.log
@@ -74,7 +75,7 @@ def pop_and_disconnect(served: Served, worker: Client, pop: str) -> None:
         index = log.last_index
         worker.send(pop)
         served.node.until(lambda: log.last_index > index)
-        served.node.call(session.close)
+        served.node.call(session.connection.close)
     assert worker.ended()
     served.node.wait(served.server.settle_pops())
 
@@ -98,10 +99,10 @@ def test_elements_for_a_disconnected_client_are_pushed_back(served, conn, pop, p
 def test_an_element_is_returned_once_although_the_return_is_repeated(serve, monkeypatch):
     served = serve()
     conn = served.connect("RPUSH q job")
-    recovery = served.service.commands.pop_recovery
+    recovery = served.node.runtime.node.pop_recovery
     answered, statuses = recovery._answered, [Status.OUTCOME_UNKNOWN]
     monkeypatch.setattr(
-        recovery, "_answered", lambda sent, status, *rest: answered(sent, statuses.pop() if statuses else status, *rest)
+        recovery, "_answered", lambda sent, *reply: answered(sent, *(statuses.pop(), 0, 0, b"") if statuses else reply)
     )
     pop_and_disconnect(served, served.connect(), "BLPOP q 0")
     table = served.machine.table
@@ -114,25 +115,23 @@ def test_an_element_is_returned_to_a_cluster_that_is_not_upgraded(serve):
     assert served.connect()("LRANGE q 0 -1") == [b"a", b"b"]
 
 
-@pytest.mark.parametrize(
-    ("command", "at", "scale"),
-    [("BLPOP q 100", 2, 1), ("BLMPOP 100 1 q LEFT", 1, 1), ("XREAD BLOCK 100000 STREAMS q 0", 2, 1000)],
-)
-def test_a_rejected_command_is_submitted_again_with_the_remaining_time(served, conn, monkeypatch, command, at, scale):
-    conn("XADD q 1 a b" if command.startswith("X") else "RPUSH q job")
-    block, timeouts = served.service.commands.block, []
+@pytest.mark.parametrize("pop", ["BLPOP q 0", "BLPOP none 0.01", "BLPOP q invalid"])
+def test_client_reply_skip_suppresses_one_reply(conn, pop):
+    conn.send("RPUSH q a b", "CLIENT REPLY SKIP", pop, "BRPOP q 0")
+    assert conn.answers(2) == [2, [b"q", b"b"]]
 
-    def reject_first(caller, request, done):
-        timeouts.append(float(request.commands[0][at]) / scale)
-        return block(caller, request, done) if len(timeouts) > 1 else done(Failure(Status.OVERLOADED))
 
-    monkeypatch.setattr(served.service.commands, "block", reject_first)
-    assert b"$1\r\nq\r\n" in conn.raw(command)
-    assert 0 < timeouts[1] < timeouts[0] == 100
+def test_a_command_can_wait_for_very_many_keys(served, conn):
+    workers = served.connect(), served.connect()
+    for count, worker in enumerate(workers, 1):
+        worker.send(f"BLPOP {' '.join(map(str, range(20_001)))} 0")
+        conn.until_blocked(count)
+    assert (conn("RPUSH 7 a b"), [each.answer()[1] for each in workers]) == (2, [b"a", b"b"])
 
 
 @pytest.mark.parametrize("changes", [1, 2])
 @pytest.mark.parametrize("timeout_ms", [0, 100_000])
+@expect_mark("blocked command gets new permissions")
 def test_a_read_of_new_entries_misses_none_when_permissions_change(secured, changes, timeout_ms):
     reader, writer = secured.login(), secured.login("alice", "XADD $ 1-0 old entry")
     reader.send(f"XREAD BLOCK {timeout_ms} STREAMS missing $ $ $")
@@ -153,4 +152,8 @@ def test_permissions_apply_to_blocking_and_unblocking(secured):
     worker.send("CLIENT ID", "BLPOP q 0")
     producer.until_blocked(1)
     assert bob.replies("BLPOP bob q 0", f"CLIENT UNBLOCK {worker.answer()}") == ["NOPERM", 0]
-    assert (producer("RPUSH q job"), worker.answer()) == (1, [b"q", b"job"])
+    bob.send("BLPOP bob 0")
+    producer.until_blocked(2)
+    secured.change_users(set="role", name="web", read=[], write=[])
+    assert producer.replies("RPUSH bob job", "RPUSH q job") == [1, 1]
+    assert (str(bob.answer()).split()[0], worker.answer()) == ("NOPERM", [b"q", b"job"])
