@@ -56,7 +56,7 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 
 RAFT_MAY_IMPORT = {
     "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
-    "fastkv._core.codes",
+    "fastkv._core.codes", "fastkv._core.marks",
     "fastkv._core.log.entry", "fastkv.raft_log_types", "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip
 """Everything that consensus may know of: no clock, no sockets, no files, no threads."""

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
+from fastkv._core.marks import mark
 from fastkv.raft import busy, conf_change, election, follower, leader, leader_transfer, snapshots
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.handlers import HANDLERS
@@ -446,6 +447,7 @@ class Raft:
     def truncate_conflict(self, from_index: int) -> None:
         """Drop the uncommitted entries from `from_index` on, which conflict with the leader's log (paper 5.3)."""
         require(from_index > self.commit_index, f"entry {from_index} is committed and cannot be replaced")
+        mark("conflicting entries truncated")
         self.log.truncate(from_index)
         self._unstable.truncate(from_index)
         kept = [s for s in self.next_ready.segments if s.first_index < from_index]

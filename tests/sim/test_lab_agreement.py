@@ -21,6 +21,7 @@ import math
 import pytest
 
 from fastkv._core.codes import Status
+from tests.marks import expect_mark
 from tests.seeds import seeds
 from tests.sim.events import MS
 from tests.sim.lab import ORDERLY, Lab
@@ -109,6 +110,7 @@ def test_concurrent_commands_are_all_committed_in_one_term(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@expect_mark("conflicting entries truncated")
 def test_a_rejoining_leader_discards_its_uncommitted_entries(seed: int) -> None:
     lab = Lab(seed)
     first = lab.ready()
@@ -156,6 +158,7 @@ def append_in_vain(lab: Lab, pair: list[Machine], voter: Machine) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(5))
+@expect_mark("conflicting entries truncated")
 def test_a_leader_backs_up_quickly_over_wrong_entries_of_many_terms(seed: int) -> None:
     """Two pairs have entries of ten terms each, turn by turn, and a fifth node had a vote for all of them, and none."""
     lab = Lab(seed, nodes=5, clock_rates=(1, 1), election_ticks=10, heartbeat_ticks=1, **ORDERLY)

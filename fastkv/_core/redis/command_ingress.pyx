@@ -23,6 +23,7 @@ from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
 from collections import deque
 
+from fastkv._core.marks import mark
 from fastkv._core.redis.errors import KeyExpired
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
@@ -210,6 +211,7 @@ cdef class ReadJob:
         return later
 
     cdef int wait_for_expiry(self, uint64_t now_ms) except -1:
+        mark("read waited for an expiry")
         self.waits_until_ms = self.waits_until_ms or now_ms + MAX_EXPIRY_WAIT_MS
         self.owner.ingress.add_read_task(self.serve, self.fail)
         return 0

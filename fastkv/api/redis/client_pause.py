@@ -11,6 +11,8 @@ from collections.abc import Collection
 from enum import IntEnum
 from typing import Protocol
 
+from fastkv._core.marks import mark
+
 log = logging.getLogger(__name__)
 
 MAX_TIMER_S = 86_400.0
@@ -72,7 +74,8 @@ class ClientPause:
         """Wait until the writes that started before the pause have their replies, or the pause is over."""
         writing = list(self._sessions)
         # The compiled connections have no callback for this.
-        while self.mode and (writing := [each for each in writing if each.may_be_writing]):  # noqa: ASYNC110
+        while self.mode and (writing := [each for each in writing if each.may_be_writing]):
+            mark("pause waited for a write")
             await asyncio.sleep(POLL_S)
 
     def _on_timer(self) -> None:

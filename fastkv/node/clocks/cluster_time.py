@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, OUTAGE_MIN_VERSION, Kind
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.marks import mark
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.deadlines import Deadlines
@@ -322,6 +323,7 @@ class ClusterTime:
         is_pinned, outage_ms = self._machine.is_pinned, self._outage_ms(now_ms)
         limit, grace_ms = max_keys or MAX_EXPIRED_PER_ENTRY, 0
         if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
+            mark("keep-alive overtook a long request")
             limit, grace_ms = 0, 1
         elif now_ms < self._grace_until_ms and self.version >= LIMITS_MIN_VERSION:
             grace_ms = self._grace_until_ms - now_ms

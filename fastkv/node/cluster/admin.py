@@ -25,6 +25,7 @@ import orjson
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.marks import mark
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE, AuthChanges
@@ -253,6 +254,7 @@ class Admin:
         for request_id, forwarded in list(self._forwarded.items()):
             if (forwarded.request.get("do"), forwarded.request.get("id")) == ("remove", removed_id):
                 del self._forwarded[request_id]
+                mark("removal confirmed without the leader's reply")
                 left = [member for member in self.members() if member["id"] != removed_id]
                 forwarded.deliver(Status.OK, {"members": left})
 

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable
 from typing import Protocol
 
 from fastkv._core.codes import MAX_KEY_BYTES
+from fastkv._core.marks import mark
 from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.footprint import MAX_KEYS, DbKey, Footprint
@@ -115,6 +116,7 @@ class ChangeFeed:
     def _changed_since(self, revision: int, keys: Collection[DbKey]) -> Collection[DbKey]:
         if revision == self._revision or not keys:
             return ()
+        mark("keys changed during a tracked read")
         history, names = self._table.history, {key for _, key in keys}
         if revision < history.compacted:
             return keys

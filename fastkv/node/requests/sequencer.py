@@ -19,6 +19,7 @@ from fastkv._core.codes import LIMITS_MIN_VERSION, PIPELINING_MIN_VERSION
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.txn_codec import has_only_keep_alives
+from fastkv._core.marks import mark
 from fastkv._core.redis.overlay import Overlay
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters
@@ -111,5 +112,6 @@ class Sequencer:
         if self.is_drained or self._machine.applied_index > self._applied_index:
             self._applied_index, self._progress_at = self._machine.applied_index, now
         if self._state is LogState.DRAINING and now - self._entered_at > self._parameters.leader_wait_ticks // 2:
+            mark("held writes released into a stalled log")
             self.share()
             self._ingress.request_wake()

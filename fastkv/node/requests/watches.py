@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.internal_key import internal_key, internal_range
+from fastkv._core.marks import mark
 from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.changes.watch_index import WatchGroup, WatchIndex
 from fastkv.kv.change_history import ChangeRun
@@ -294,6 +295,7 @@ class WatchRegistry:
                     del self._catching_up[watch]
                     self._join(watch)
                 elif history.lacks(watch.delivered_revision):
+                    mark("history compacted during a catch-up")
                     self._terminate(watch, Status.COMPACTED, history.oldest)
                 elif (changes := history.changes_after(watch.delivered_revision)) is not None:
                     chunks -= self._catch_up(watch, changes)

@@ -7,6 +7,7 @@ import pytest
 from fastkv.api.redis.replies import encode
 from tests.api.redis.client import OK, Client
 from tests.api.redis.served import Served
+from tests.marks import expect_mark
 
 LONG = "client pause 600000"
 
@@ -110,6 +111,7 @@ def test_a_write_after_a_blocked_pop_in_its_pipeline_waits(served):
     assert worker.answer() == 1
 
 
+@expect_mark("pause waited for a write")
 def test_the_reply_waits_for_writes_in_flight(served):
     admin, writer, observer = connect(served, 3)
     with served.node.commits_held():

@@ -8,6 +8,7 @@ import pytest
 
 from fastkv.service.request_metrics import BinaryRequestMetrics
 from tests.api.redis.client import OK
+from tests.marks import expect_mark
 
 
 def test_pipelined_commands_are_answered_in_order(served):
@@ -18,6 +19,7 @@ def test_pipelined_commands_are_answered_in_order(served):
     assert str(unknown).startswith("ERR unknown command 'NONSENSE'")
 
 
+@expect_mark("read waited for an expiry")
 def test_no_read_overtakes_one_of_its_pipeline_that_waits_for_an_expiry(served):
     reader, writer = served.connect(), served.connect()
     reader.send("SET a old EX 100", "SET b old", "GET b", "GET b")

@@ -7,6 +7,7 @@ import pytest
 from fastkv._core.codes import LeaseOp, Status
 from fastkv._core.redis.renew_logins import LOGIN, RENEW_LOGINS
 from fastkv.node.clocks.cluster_time import TOLERATED_LAG_MS
+from tests.marks import expect_mark
 from tests.node.requests.leader import TTL_MS, Cluster
 
 FIELDS = 2000
@@ -74,6 +75,7 @@ def keep_alive_during(cluster, answers):
 
 
 @pytest.mark.parametrize("command", [(b"hgetall", b"h"), (b"eval", b"return redis.call('hgetall', 'h')", b"0")])
+@expect_mark("keep-alive overtook a long request")
 def test_a_paused_request_sees_the_fields_as_of_its_start(command):
     cluster = Cluster()
     first_ms = cluster.node.time.now_ms + 600_000
@@ -87,6 +89,7 @@ def test_a_paused_request_sees_the_fields_as_of_its_start(command):
 
 
 @pytest.mark.parametrize("renews", [True, False])
+@expect_mark("keep-alive overtook a long request")
 def test_a_field_that_a_paused_request_may_renew_does_not_vanish_meanwhile(renews):
     cluster = Cluster()
     cluster.hold_lock()

@@ -15,6 +15,7 @@ from fastkv.raft import AddMember, Member, Message, Promote, Remove, UpdateAddre
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
 from fastkv.raft_log_types import Segment
+from tests.marks import expect_mark
 from tests.node.conftest import Bench
 
 Answers = list[tuple[int, dict[str, Any]]]
@@ -199,6 +200,7 @@ def test_a_node_learns_of_its_own_removal_from_a_peer_that_rejects_it(three: Ben
     assert len(three.removed) == 1
 
 
+@expect_mark("removal confirmed without the leader's reply")
 def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench) -> None:
     """Members close their links to a removed node, so its reply races with the commit."""
     three.follow("node-2")

@@ -7,6 +7,7 @@ import hashlib
 import pytest
 
 from fastkv._core.codes import Status
+from tests.marks import expect_mark
 from tests.sim.lab import ORDERLY, Lab
 from tests.sim.machine import Machine
 from tests.sim.redis_clients import RedisClient, RedisRequest
@@ -46,8 +47,10 @@ def test_a_short_stall_only_delays_commands() -> None:
     assert leader.leads
 
 
+@expect_mark("held writes released into a stalled log")
 def test_a_stall_of_the_followers_only_delays_held_writes() -> None:
-    lab, leader = stall_followers(6)
+    lab, leader = stall_followers(7.5)
+    lab.pass_time(1.5)      # until then, commands hold no write back
     puts = []
     for _ in range(2):      # the second command arrives just before the first is refused
         submit(lab, leader, "INCR n")

@@ -17,6 +17,7 @@ from fastkv.raft.messages import APPEND, BUSY, HEARTBEAT
 from fastkv.raft_log_types import Segment
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
+from tests.marks import expect_mark
 from tests.node.conftest import Bench
 from tests.node.requests.leader import LONG_READ, LONG_WRITE, TTL_MS, Cluster, status_of
 
@@ -66,6 +67,7 @@ def test_a_request_that_arrives_during_a_pause_does_not_run_at_an_earlier_time()
     assert int(cluster.finish(cluster.redis(b"pexpiretime", b"lock"))[1][1:]) >= sent_ms + 10_000
 
 
+@expect_mark("keep-alive overtook a long request")
 def test_keep_alives_are_answered_during_a_long_write_and_nothing_expires():
     cluster = Cluster()
     cluster.hold_lock()

@@ -11,6 +11,7 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import encode_command
 from fastkv.node.requests import watches as module
 from fastkv.node.requests.watches import WatchFilter
+from tests.marks import expect_mark
 from tests.node.conftest import Bench
 from tests.node.watchers import ALL, Node, Watcher
 
@@ -200,6 +201,7 @@ def test_a_watch_cannot_begin_outside_the_history() -> None:
     assert Watcher(node).answers == [(Status.TOO_MANY_WATCHES, 0)]
 
 
+@expect_mark("history compacted during a catch-up")
 def test_compaction_during_catch_up_ends_the_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 1)
     monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 1)

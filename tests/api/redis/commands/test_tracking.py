@@ -14,6 +14,7 @@ from tests.api.redis.client import OK
 from tests.api.redis.real_redis import RealRedis, installed, request
 from tests.api.redis.served import PASSWORD
 from tests.boundaries.redis_arguments import CONTENT, KEYS, command_line, encoded
+from tests.marks import expect_mark
 
 
 def tracking(served, options=""):
@@ -156,6 +157,7 @@ def test_a_read_of_too_many_keys_to_track_empties_the_cache_after_its_reply(serv
 
 
 @pytest.mark.parametrize("options", ["", "BCAST"])
+@expect_mark("keys changed during a tracked read")
 def test_a_change_during_a_long_read_is_reported_after_it(served, options):
     client, writer = tracking(served, options), served.connect()
     script = "local found = redis.call('mget', 'a', 'b') for _ = 1, 3e7 do end return found"
