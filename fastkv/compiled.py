@@ -15,7 +15,7 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 _BY_DIRECTORY = {
     "": "raft_log_types",
     "api/http": "body_parser kv params parser protocol records request responses routes",
-    "kv": "change_history long_reads state_machine",
+    "kv": "change_history checkpointer long_reads scanner state_machine",
     "node": "interfaces node",
     "node/clocks": "cluster_time idle outages",
     "node/cluster": "eligibility gossip hash_check",

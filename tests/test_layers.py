@@ -132,7 +132,7 @@ def test_decision_logic_never_blocks() -> None:
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
 AT_WORK = {
     f"self._node.machine.{name}"
-    for name in ("checkpoint_soon", "disk_reader", "history", "ranges", "scan", "table")
+    for name in ("checkpointer", "disk_reader", "history", "ranges", "scanner", "table")
 }
 """What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
 
@@ -170,7 +170,7 @@ def test_the_check_sees_what_is_read_through_a_node() -> None:
 def f(self, node, config):
     raft = self._node.raft
     shown = node.log.bytes_on_disk, self.node.machine.key_count, node._gossip
-    self._node.machine.scan(question)
+    self._node.machine.scanner.scan(question)
     return node.status().term, config.raft.reads, self.log, node.leader
 """
     found = [what for _, what in inside_a_node(source)]

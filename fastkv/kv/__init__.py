@@ -1,10 +1,10 @@
 """The replicated state machine, which applies the commands in the log.
 
-* `state_machine`: applies committed entries, serves scans and schedules checkpoints.
-* `checkpoint`: a checkpoint in progress and its pacing.
+* `state_machine`: applies committed entries.
+* `checkpointer`: schedules checkpoints; `checkpoint`: one in progress and its pacing.
 * `store`: the interface of the durable store, implemented by `storage`.
 * `disk_reads`: asynchronous reads of records that are not in memory.
-* `scan_views`: views kept open so that all pages of a scan show the same state.
+* `scanner`: reads the pages of a scan; `scan_views`: views kept open so that they all show the same state.
 * `auth`: users, roles and tokens.
 * `entry_format`: human-readable descriptions of log entries.
 

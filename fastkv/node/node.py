@@ -245,7 +245,7 @@ class Node:
         self.log.poll(passed)
         self._persistence.release()
         self.machine.tick(passed)
-        self._checkpoint_due = self.machine.checkpoint_due
+        self._checkpoint_due = self.machine.checkpointer.is_due
         self._applier.update_pause()
         self.time.tick(self.now)
         self.watches.tick(passed, has_leader=bool(self.leadership.leader))
@@ -487,7 +487,7 @@ class Node:
         if self._checkpoint_due and not (installing or is_applying) and raft.log.durable_index >= raft.applied_index:
             # The store must never be ahead of this node's durable log.
             self._checkpoint_due = False
-            self.machine.start_checkpoint()
+            self.machine.checkpointer.start()
         if self._admin.busy:
             self._admin.poll()
         if not is_applying:

@@ -75,8 +75,8 @@ class ReadinessTracker:
             self._current_ms = _NEVER       # a later long request must not make the node ready again
         if self._long_work.delays_requests:
             self._long_work_ms = now_ms
-        if not machine.over_limit or machine.durable_applied_index != self._stored_index:
-            self._stored_ms, self._stored_index = now_ms, machine.durable_applied_index
+        if not machine.checkpointer.over_limit or machine.checkpointer.stored_index != self._stored_index:
+            self._stored_ms, self._stored_index = now_ms, machine.checkpointer.stored_index
         if self._fetch.active or raft.restoring:
             self._current_ms = _NEVER
         elif self._has_leader:
@@ -119,7 +119,7 @@ class ReadinessTracker:
         return Readiness(
             has_leader=self._now_ms - self._led_ms <= ELECTION_ROUNDS * self._short_ms,
             is_caught_up=is_caught_up,
-            store_keeps_up=self._is_recent(self._stored_ms) and not self._machine.is_stalled,
+            store_keeps_up=self._is_recent(self._stored_ms) and not self._machine.checkpointer.is_stalled,
             has_joined=member is not None and (raft.membership.votes(raft.node_id) or not member.promote),
             problem="" if is_caught_up else self._describe_lag(),
         )

@@ -245,7 +245,7 @@ class StatusBuilder:
             full_scopes=tuple(quotas.full_scopes),
             keys_evicted=quotas.evicted_by_db,
             state_hash=machine.state_hash,
-            store_away=machine.store_away,
+            store_away=machine.checkpointer.store_away,
             views_open=len(machine.scan_views),
             time_known=self._time.known,
             leases=leases.count,

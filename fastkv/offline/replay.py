@@ -9,6 +9,7 @@ from pathlib import Path
 from fastkv._core.codes import Kind
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
 from fastkv.offline.new_store import open_store
@@ -17,7 +18,6 @@ from fastkv.storage.backup_format import Progress
 
 HISTORY_BYTES = 1 << 20
 """The history is not restored, so it only needs to be large enough that its blocks are reused."""
-NEVER = 1 << 62
 
 
 class Replay:
@@ -28,15 +28,12 @@ class Replay:
         self._store = open_store(path, config, lambda callback, *arguments: self._posted.put((callback, arguments)))
         self._machine = StateMachine(
             self._store,
-            memtable_bytes=config.storage.memtable_bytes,
-            checkpoint_log_bytes=config.storage.checkpoint_wal_bytes,
-            checkpoint_age_ticks=NEVER,
-            retry_ticks=NEVER,
-            max_views=1,
-            view_ttl_ticks=1,
-            first_view_id=1,
+            CheckpointPolicy(
+                memtable_bytes=config.storage.memtable_bytes, log_bytes=config.storage.checkpoint_wal_bytes
+            ),
             history_bytes=HISTORY_BYTES,
         )
+        self._checkpointer = self._machine.checkpointer
 
     def run(self, segments: Iterable[Segment], last: int, revision: int | None, progress: Progress) -> StoreMeta:
         """Apply the entries up to index `last`, or until `revision` is reached, and return the stored meta record."""
@@ -51,8 +48,8 @@ class Replay:
             progress(machine.applied_index - start, last - start)
             if machine.revision == revision:
                 break
-        machine.checkpoint_soon(lambda error: None)     # `_run_next_callback` raises the error
-        self._run_while(lambda: machine.durable_applied_index < machine.applied_index)
+        self._checkpointer.flush(lambda error: None)     # `_run_next_callback` raises the error
+        self._run_while(lambda: self._checkpointer.stored_index < machine.applied_index)
         return self._store.meta
 
     def close(self) -> None:
@@ -81,24 +78,24 @@ class Replay:
         while machine.is_applying:
             self._run_while(lambda: machine.waiting_for_fetch)
             machine.apply(segment, machine.applied_index + 1, last, None)
-        self._run_while(lambda: machine.waiting_for_fetch or machine.over_limit or not self._posted.empty())
+        self._run_while(lambda: machine.waiting_for_fetch or self._checkpointer.over_limit or not self._posted.empty())
 
     def _run_while(self, is_waiting: Callable[[], bool]) -> None:
         """Trim the history, start each checkpoint that falls due, and run callbacks while `is_waiting()`."""
         machine = self._machine
         while True:
             machine.tick()
-            if machine.checkpoint_due:      # the end of one checkpoint can make the next one due
-                machine.start_checkpoint()
+            if self._checkpointer.is_due:      # the end of one checkpoint can make the next one due
+                self._checkpointer.start()
             if not is_waiting():
                 return
             self._run_next_callback()
 
     def _run_next_callback(self) -> None:
         machine = self._machine
-        if self._posted.empty() and not (machine.checkpointing or machine.waiting_for_fetch):
+        if self._posted.empty() and not (self._checkpointer.is_writing or machine.waiting_for_fetch):
             raise AssertionError(f"the replay waits after entry {machine.applied_index}, but no work is in progress")
         callback, arguments = self._posted.get()
         callback(*arguments)
-        if machine.checkpoint_error is not None:
-            raise machine.checkpoint_error
+        if self._checkpointer.error is not None:
+            raise self._checkpointer.error

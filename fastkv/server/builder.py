@@ -21,6 +21,7 @@ from typing import Any
 from fastkv._core.limits import RequestLimits
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
+from fastkv.kv.checkpointer import IN_FLIGHT_MARGIN_BYTES, CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
 from fastkv.node.cluster.members import initial_membership
@@ -126,15 +127,20 @@ class NodeBuilder:
         self.history_files = self._open_history(post_to_loop)
         self.machine = StateMachine(
             self.store,
-            memtable_bytes=storage.memtable_bytes,
-            max_memtable_bytes=memory.max_memtable_bytes,
-            max_checkpoint_bytes=memory.checkpoint_bytes,
+            CheckpointPolicy(
+                memtable_bytes=storage.memtable_bytes,
+                max_memtable_bytes=memory.max_memtable_bytes,
+                max_unstored_bytes=memory.checkpoint_bytes,
+                log_bytes=storage.checkpoint_wal_bytes,
+                age_ticks=self._ticks(storage.checkpoint_age_s * 1000),
+                retry_ticks=self._ticks(1000),
+                has_mirror=copy is not None,
+                mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
+                margin_bytes=min(memory.queue_bytes, IN_FLIGHT_MARGIN_BYTES),
+            ),
             buffer_bytes=memory.queue_bytes,
             max_view_bytes=memory.scan_bytes,
             cache_bytes=storage.cache_bytes or memory.cache_bytes,
-            checkpoint_log_bytes=storage.checkpoint_wal_bytes,
-            checkpoint_age_ticks=self._ticks(storage.checkpoint_age_s * 1000),
-            retry_ticks=self._ticks(1000),
             max_views=limits.snapshots,
             view_ttl_ticks=self._ticks(limits.snapshot_ttl_s * 1000),
             first_view_id=int.from_bytes(os.urandom(8), "little"),
@@ -143,10 +149,8 @@ class NodeBuilder:
             max_prev_bytes=memory.prev_values_bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             own_limits=RequestLimits(limits.request_memory_bytes, limits.request_duration_ms, limits.entry_bytes),
-            has_mirror=copy is not None,
-            mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
         )
-        self.log = self._open_log(self.machine.applied_index, lambda: self.machine.log_limit_bytes)
+        self.log = self._open_log(self.machine.applied_index, lambda: self.machine.checkpointer.log_limit_bytes)
         if copy is not None:
             recovered, meta = self.log.recovered, self.store.meta
             if recovered.configurations and recovered.configurations[-1][0] > meta.applied_index:

@@ -100,7 +100,7 @@ class Reclaimer:
 
     def _check(self) -> None:
         self.start()
-        self._recent.append((self._wal.written_bytes, self._machine.unstored_bytes))
+        self._recent.append((self._wal.written_bytes, self._machine.checkpointer.unstored_bytes))
         is_full = self._node.disk_full
         self._store.remove_snapshot(before=self._machine.applied_index + 1 if is_full else self._wal.first_index - 1)
         if len(self._recent) < WINDOW_CHECKS and not is_full:
@@ -251,19 +251,19 @@ class Reclaimer:
 
     async def _checkpoint(self) -> None:
         deadline = time.monotonic() + SCAN_PATIENCE_S
-        while (error := await _error_of(self._machine.checkpoint_soon)) is not None:
+        while (error := await _error_of(self._machine.checkpointer.flush)) is not None:
             _check_retry(error, deadline)
 
     async def _next_checkpoint(self) -> None:
         """Wait for backups and snapshots, which pin pages, and then for a new checkpoint, even without changes."""
         while self._store.is_streaming():  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
-        machine, deadline = self._machine, time.monotonic() + SCAN_PATIENCE_S
-        count = machine.checkpoints + machine.writing
-        while machine.checkpoints <= count:
-            if machine.checkpoint_error is not None:
-                _check_retry(machine.checkpoint_error, deadline)
-            machine.request_checkpoint()
+        checkpointer, deadline = self._machine.checkpointer, time.monotonic() + SCAN_PATIENCE_S
+        count = checkpointer.completed + checkpointer.is_pending
+        while checkpointer.completed <= count:
+            if checkpointer.error is not None:
+                _check_retry(checkpointer.error, deadline)
+            checkpointer.request()
             self._node.ingress.request_wake()
             await asyncio.sleep(POLL_S)
 

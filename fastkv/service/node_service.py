@@ -464,7 +464,7 @@ class NodeService:
     ) -> None:
         limits = self.config.limits
         try:
-            page = self._node.machine.scan(
+            page = self._node.machine.scanner.scan(
                 request,
                 max_items=limits.scan_page_items,
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),

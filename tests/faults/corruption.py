@@ -110,7 +110,7 @@ def make(path: Path, *, entries: int, seed: int) -> tuple[State, dict[bytes, byt
             assert log.wait(log.append(HardState(term, NODE, index - 1), [segment]), 60)
             machine.apply(segment, index, index, None)
             if index in (entries // 3, entries // 2, 2 * entries // 3):
-                machine.start_checkpoint()
+                machine.checkpointer.start()
                 posted.run_one()
         closed(parts)
     return start(path), acknowledged

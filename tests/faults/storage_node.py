@@ -129,9 +129,9 @@ class StorageNode:
         self.log.poll()
         while not self._posted.empty():
             self._run_posted()
-        if self.machine.checkpoint_due:
-            self.machine.start_checkpoint()
-        self.log.compact(self.machine.durable_applied_index)
+        if self.machine.checkpointer.is_due:
+            self.machine.checkpointer.start()
+        self.log.compact(self.machine.checkpointer.stored_index)
 
     def _run_posted(self) -> None:
         callback, arguments = self._posted.get(timeout=RUN_TIMEOUT_S)
@@ -139,7 +139,7 @@ class StorageNode:
 
     def wait_for_checkpoint(self) -> None:
         """Wait for the checkpoint in progress."""
-        while self.machine.checkpointing:
+        while self.machine.checkpointer.is_writing:
             self._run_posted()
 
     def install(self, info: SnapshotInfo, content: bytes) -> None:
@@ -175,7 +175,7 @@ class StorageNode:
 
     def contents(self) -> list[tuple[bytes, bytes]]:
         """Return all keys and values."""
-        with self.machine.open_view() as view:
+        with self.machine.scanner.open_view() as view:
             return [(key, record[len(record) - len(value_of(int(key[4:]))) :]) for key, record in view.items()]
 
 
@@ -230,7 +230,7 @@ def _check(path: Path, pipe: Connection, promises: Promises, engine: Engine) -> 
 
 def _tables_of(node: StorageNode, engine: Engine) -> int:
     """Checkpoint and close the node. Return the index whose state the tables hold, or -1 if they match none."""
-    while not node.machine.checkpoints:
+    while not node.machine.checkpointer.completed:
         node.run_maintenance()
         node.wait_for_checkpoint()
     node.machine.close()

@@ -8,10 +8,11 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import CommandFlag, Kind, Opcode, Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.raft import Membership
 from fastkv.wire.transactions import encode_lease_argument, kind_of
-from tests.kv.machine import NEVER, segment
+from tests.kv.machine import segment
 from tests.reference.txn_codec import Step, Transaction
 
 LEASE = 7
@@ -23,10 +24,7 @@ class Machine:
 
     def __init__(self, opened, **options):
         self.opened = opened
-        self.machine = StateMachine(
-            opened.store, memtable_bytes=NEVER, checkpoint_log_bytes=NEVER, checkpoint_age_ticks=NEVER, retry_ticks=1,
-            max_views=4, view_ttl_ticks=NEVER, first_view_id=1, cache_bytes=1 << 16, **options,
-        )  # fmt: skip
+        self.machine = StateMachine(opened.store, CheckpointPolicy(), cache_bytes=1 << 16, **options)
         self.table = self.machine.table
         self.on_pause = lambda: None
 
@@ -51,13 +49,13 @@ class Machine:
         return self.table.work
 
     def checkpoint(self):
-        self.machine.start_checkpoint()
+        self.machine.checkpointer.start()
         self.finish_checkpoint()
 
     def finish_checkpoint(self):
-        while self.machine.checkpointing:
+        while self.machine.checkpointer.is_writing:
             self.opened.run_one()
-        assert self.machine.checkpoint_error is None
+        assert self.machine.checkpointer.error is None
         while self.table.is_flushing:
             self.machine.tick()
 

@@ -3,32 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.kv.state_machine import Page, StateMachine
+from fastkv.kv.checkpointer import CheckpointPolicy
+from fastkv.kv.scanner import Page
+from fastkv.kv.state_machine import StateMachine
 from fastkv.raft_log_types import Segment
+from fastkv.wire.client import ScanRequest
 from tests.sim.memory_store import MemoryStore, StoredState
 
 FIRST_VIEW_ID = 1000
 NEVER = 10**9
-
-
-@dataclass(frozen=True)
-class ScanParameters:
-    """A SCAN request."""
-
-    start: bytes = b""
-    end: bytes = b""
-    limit: int = 0
-    limit_bytes: int = 0
-    reverse: bool = False
-    keys_only: bool = False
-    cursor: bytes = b""
-    revision: int | None = None
 
 
 def put(key: bytes, value: bytes = b"") -> tuple[int, bytes]:
@@ -53,35 +41,20 @@ class Harness:
         self,
         disk: StoredState | None = None,
         *,
-        memtable_bytes: int = NEVER,
-        max_memtable_bytes: int = 0,
-        checkpoint_log_bytes: int = NEVER,
-        checkpoint_age_ticks: int = NEVER,
-        retry_ticks: int = 10,
         max_views: int = 4,
         max_view_bytes: int = NEVER,
-        view_ttl_ticks: int = 5,
+        first_view_id: int = FIRST_VIEW_ID,
         cache_bytes: int = 0,
-        mirror_delay_ticks: int = 0,
         is_cold: Callable[[bytes], bool] = lambda key: False,
+        **policy: int,
     ) -> None:
         self.disk = disk or StoredState()
         self.store = MemoryStore(self.disk, is_cold=is_cold)
         self.machine = StateMachine(
-            self.store,
-            memtable_bytes=memtable_bytes,
-            max_memtable_bytes=max_memtable_bytes,
-            checkpoint_log_bytes=checkpoint_log_bytes,
-            checkpoint_age_ticks=checkpoint_age_ticks,
-            retry_ticks=retry_ticks,
-            max_views=max_views,
-            max_view_bytes=max_view_bytes,
-            view_ttl_ticks=view_ttl_ticks,
-            cache_bytes=cache_bytes,
-            has_mirror=mirror_delay_ticks > 0,
-            mirror_delay_ticks=mirror_delay_ticks,
-            first_view_id=FIRST_VIEW_ID,
-        )
+            self.store, CheckpointPolicy(**policy), max_views=max_views, max_view_bytes=max_view_bytes,
+            view_ttl_ticks=5, first_view_id=first_view_id, cache_bytes=cache_bytes,
+        )  # fmt: skip
+        self.checkpointer = self.machine.checkpointer
 
     def apply(self, *entries: tuple[int, bytes], term: int = 1) -> bytes:
         """Apply entries at the next indexes, and return their encoded results."""
@@ -98,14 +71,14 @@ class Harness:
             self.machine.tick()
 
     def checkpoint(self) -> None:
-        self.machine.start_checkpoint()
+        self.machine.checkpointer.start()
         self.store.complete()
 
     def scan(self, *, max_items: int = 1000, max_bytes: int = 1 << 20, **question: object) -> Page:
-        return self.machine.scan(ScanParameters(**question), max_items=max_items, max_bytes=max_bytes)  # type: ignore[arg-type]
+        return self.machine.scanner.scan(ScanRequest(**question), max_items=max_items, max_bytes=max_bytes)  # type: ignore[arg-type]
 
     def contents(self) -> list[tuple[bytes, bytes]]:
-        with self.machine.open_view() as view:
+        with self.machine.scanner.open_view() as view:
             return list(view.items())
 
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv.kv.state_machine import Page, StateMachine
-from tests.kv.machine import NEVER, ScanParameters, segment
+from fastkv.kv.checkpointer import CheckpointPolicy
+from fastkv.kv.scanner import Page
+from fastkv.kv.state_machine import StateMachine
+from fastkv.wire.client import ScanRequest
+from tests.kv.machine import NEVER, segment
 from tests.storage.postgres.engines import LMDB, Engine
 from tests.storage.stores import MAP_BYTES, OpenStore
 
@@ -32,14 +35,7 @@ class RestartableState:
             copy.read(self.opened.store.fill)
         self.machine = StateMachine(
             self.opened.store,
-            memtable_bytes=memtable_bytes,
-            checkpoint_log_bytes=NEVER,
-            checkpoint_age_ticks=NEVER,
-            retry_ticks=retry_ticks,
-            max_views=4,
-            view_ttl_ticks=NEVER,
-            first_view_id=1,
-            has_mirror=copy is not None,
+            CheckpointPolicy(memtable_bytes=memtable_bytes, retry_ticks=retry_ticks, has_mirror=copy is not None),
         )
         self.writing = False
 
@@ -50,9 +46,9 @@ class RestartableState:
         return results.take()
 
     def start_checkpoint(self) -> None:
-        before = self.machine.checkpoint_error
-        self.machine.start_checkpoint()
-        refused = self.machine.checkpoint_error is not before  # answered on the spot: nothing will be posted
+        before = self.machine.checkpointer.error
+        self.machine.checkpointer.start()
+        refused = self.machine.checkpointer.error is not before  # answered on the spot: nothing will be posted
         self.writing = not refused
 
     def finish_checkpoint(self) -> None:
@@ -61,12 +57,12 @@ class RestartableState:
             self.writing = False
 
     def page(self, cursor: bytes, limit: int, reverse: bool) -> Page:
-        return self.machine.scan(
-            ScanParameters(cursor=cursor, limit=limit, reverse=reverse), max_items=1000, max_bytes=1 << 20
+        return self.machine.scanner.scan(
+            ScanRequest(cursor=cursor, limit=limit, reverse=reverse), max_items=1000, max_bytes=1 << 20
         )
 
     def contents(self) -> list[tuple[bytes, bytes]]:
-        with self.machine.open_view() as view:
+        with self.machine.scanner.open_view() as view:
             return list(view.items())
 
     def stop(self) -> None:

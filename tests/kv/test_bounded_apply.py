@@ -13,9 +13,10 @@ from fastkv._core.log.as_user import encode_user, user_id_of
 from fastkv._core.log.command import encode_command
 from fastkv.errors import Compacted
 from fastkv.kv.auth import parse_key_range
+from fastkv.wire.client import ScanRequest
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
 from tests.kv.lmdb_machine import FAILS, LEASE, Machine, lease, put_with, time, txn, write
-from tests.kv.machine import ScanParameters, delete, put
+from tests.kv.machine import delete, put
 from tests.reference.state_machine import State
 from tests.reference.txn_codec import Compare, scan
 from tests.seeds import seeds
@@ -112,7 +113,7 @@ def test_the_history_keeps_only_the_first_previous_values_of_an_entry(state, nam
     assert history.nbytes - history_bytes < 4 * MIB
     assert state.table.get_as_of(KEYS[-1], revision)[0] == Status.COMPACTED
     with pytest.raises(Compacted):
-        state.machine.scan(ScanParameters(revision=revision), max_items=10, max_bytes=MIB)
+        state.machine.scanner.scan(ScanRequest(revision=revision), max_items=10, max_bytes=MIB)
     with pytest.raises(Compacted):
         list(state.machine.ranges.open(b"", b"", revision).read())
     assert state.table.get_as_of(KEYS[0], revision)[0] == Status.OK, "its value was kept"
@@ -166,14 +167,14 @@ def test_transactions_match_the_reference_across_all_layers(opened, seed):
     for _ in range(12):
         first = rng.randrange(200)
         apply(*(put(key, key) for key in keys[first : first + 150]))
-        if not state.machine.writing and rng.random() < 0.5:
-            state.machine.start_checkpoint()
+        if not state.machine.checkpointer.is_pending and rng.random() < 0.5:
+            state.machine.checkpointer.start()
         apply(*map(delete, keys[first + rng.randrange(40) : first + 120]))
         for _ in range(4):
             apply(random_transaction(rng, keys))
-        if state.machine.writing and rng.random() < 0.7:
+        if state.machine.checkpointer.is_pending and rng.random() < 0.7:
             state.finish_checkpoint()
-        with state.machine.open_view() as view:
+        with state.machine.scanner.open_view() as view:
             assert list(view.items()) == reference.stored_records()
 
 

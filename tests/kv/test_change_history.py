@@ -16,8 +16,9 @@ from fastkv.errors import Compacted, CursorExpired
 from fastkv.kv import change_history
 from fastkv.kv.scan_views import Cursor
 from fastkv.node.requests.watches import WatchFilter, WatchRegistry
+from fastkv.wire.client import ScanRequest
 from fastkv.wire.watches import decode_events
-from tests.kv.machine import ScanParameters, delete, put
+from tests.kv.machine import delete, put
 from tests.reference.state_machine import State
 from tests.storage.history import HistoryNode
 
@@ -77,7 +78,7 @@ def scan_page(node, request):
     past = None
     while True:
         try:
-            return node.machine.scan(request, max_items=7, max_bytes=1 << 20, past=past)
+            return node.machine.scanner.scan(request, max_items=7, max_bytes=1 << 20, past=past)
         except WouldBlock as blocked:
             past = blocked.args[0]
             finish(node, lambda done, fail: node.history.collect(past, done, fail))  # noqa: B023
@@ -94,7 +95,7 @@ def test_a_key_is_read_at_any_revision(node):
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("revision", [0, 3, 40, 500])
 def test_a_scan_whose_previous_records_do_not_fit_continues_page_by_page(node, revision, reverse):
-    first = request = ScanParameters(revision=revision, reverse=reverse)
+    first = request = ScanRequest(revision=revision, reverse=reverse)
     found = []
     while True:
         try:

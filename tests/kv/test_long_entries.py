@@ -11,8 +11,9 @@ from fastkv._core.codes import MAX_KEYS_PER_ENTRY, CommandFlag, CompareTarget, L
 from fastkv._core.limits import Limit
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 from fastkv._core.state.transaction import read_txn
+from fastkv.wire.client import ScanRequest
 from tests.kv.lmdb_machine import FAILS, LEASE, Machine, delete_range, lease, put_with, time, txn, write
-from tests.kv.machine import ScanParameters, keys_of, put
+from tests.kv.machine import keys_of, put
 from tests.reference.txn_codec import Compare, Transaction, scan
 
 MIB = 1 << 20
@@ -61,13 +62,13 @@ def test_an_entry_deletes_many_keys_in_slices_that_no_reader_sees(state, name):
         slices.append(state.table.work)
         machine.end_iteration()
         machine.tick()
-        assert (machine.state_hash, machine.checkpoint_due) == (state_hash, False)
+        assert (machine.state_hash, machine.checkpointer.is_due) == (state_hash, False)
         with pytest.raises(WouldBlock):
             state.table.get(KEYS[0])
         with pytest.raises(WouldBlock):
-            machine.scan(ScanParameters(), max_items=10, max_bytes=MIB)
+            machine.scanner.scan(ScanRequest(), max_items=10, max_bytes=MIB)
 
-    machine.checkpoint_soon(lambda error: None)
+    machine.checkpointer.flush(lambda error: None)
     machine.end_iteration()
     state.on_pause = on_pause
     assert state.status(DELETING_ALL[name]) == Status.OK
@@ -83,7 +84,7 @@ def test_a_large_deletion_is_rolled_back_with_its_transaction(state):
     assert state.status(txn([], [write(Opcode.DELETE_RANGE, b"a", b"b"), FAILS])) == Status.LEASE_NOT_FOUND
     assert state.machine.state_hash == state_hash
     assert state.table.leases.describe_lease(LEASE)[2] == KEYS
-    assert [key for key, _ in state.machine.open_view().items()] == KEYS
+    assert [key for key, _ in state.machine.scanner.open_view().items()] == KEYS
 
 
 def test_a_transaction_lists_and_counts_a_large_range(state):
@@ -183,9 +184,9 @@ def test_a_page_of_keys_copies_no_values(state, is_historical):
     keys = [b"%d" % number for number in range(8)]
     state.apply(*(put(key, bytes(MIB)) for key in keys))
     state.checkpoint()
-    request = ScanParameters(keys_only=True, revision=state.machine.revision if is_historical else None)
+    request = ScanRequest(keys_only=True, revision=state.machine.revision if is_historical else None)
     tracemalloc.start()
-    page = state.machine.scan(request, max_items=10, max_bytes=MIB)
+    page = state.machine.scanner.scan(request, max_items=10, max_bytes=MIB)
     peak_bytes = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert keys_of(page) == keys

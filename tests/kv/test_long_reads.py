@@ -34,10 +34,10 @@ def test_later_changes_are_invisible(opened, kind, seed):
         state.apply(*(rng.choice([delete(key), put(key, rng.randbytes(9))]) for key in rng.sample(KEYS, 600)))
         if rng.random() < 0.2:
             state.apply(delete_range(*sorted(rng.sample(KEYS, 2))))
-        if state.machine.writing:
+        if state.machine.checkpointer.is_pending:
             state.finish_checkpoint()
         elif rng.random() < 0.7:
-            state.machine.start_checkpoint()
+            state.machine.checkpointer.start()
 
     state.apply(*map(put, KEYS))
     for _ in range(rng.randrange(4)):

@@ -79,16 +79,16 @@ def test_writes_continue_while_a_client_scans_constantly(tmp_path: Path) -> None
         except CursorExpired:
             cursor = b""
             expired += 1
-        if life.machine.over_limit:
+        if life.machine.checkpointer.over_limit:
             refused += 1
         else:
             start = life.machine.applied_index
             life.apply(*(put(b"%06d" % (start + number), bytes(1000)) for number in range(10)))
-        if life.machine.checkpoint_due:
+        if life.machine.checkpointer.is_due:
             life.start_checkpoint()
             life.finish_checkpoint()
     # 4 MB through a map of 128 KiB: it doubles some five times, each time after one try and at most a listing's end.
-    assert life.machine.durable_applied_index > 2500
+    assert life.machine.checkpointer.stored_index > 2500
     assert 1 <= expired <= 8
     assert refused <= 8 * 12
     life.stop()

@@ -79,7 +79,7 @@ def test_reads_and_counts_match_a_model_during_writes_and_checkpoints(tmp_path, 
                 assert read_all(reader, write) == expected
                 assert run(reader.count_rest()) == 0
                 machine.ranges.release(reader, keep=True)
-        assert machine.checkpoints > 3
+        assert machine.checkpointer.completed > 3
     finally:
         state.finish_checkpoint()
         state.opened.store.close()      # with readers still kept: they hold no transaction

@@ -10,7 +10,7 @@ import pytest
 
 from fastkv.errors import CursorExpired
 from fastkv.kv.scan_views import MAX_TRACKED_SCANS, MAX_UNREAD_VIEWS, Cursor
-from fastkv.kv.state_machine import Page
+from fastkv.kv.scanner import Page
 from tests.kv.machine import FIRST_VIEW_ID, Harness, delete, keys_of, put
 
 LETTERS = [bytes([letter]) for letter in b"abcdefgh"]
@@ -229,10 +229,7 @@ def test_an_unknown_cursor_is_reported_as_expired(harness: Harness, cursor: byte
 
 
 def test_view_ids_wrap_around() -> None:
-    harness = Harness()
-    harness.machine.scan_views = type(harness.machine.scan_views)(
-        limit=4, limit_bytes=1 << 30, ttl_ticks=5, first_id=2**64 - 1, renew=harness.machine.table.renew
-    )
+    harness = Harness(first_view_id=2**64 - 1)
     harness.fill(b"a", b"b")
     cursors = begin_in_views_of_their_own(harness, 2)
     assert [Cursor.decode(cursor).view_id for cursor in cursors] == [2**64 - 1, 0]

@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.codes import RECORD_HEADER_BYTES, Kind
 from fastkv._core.state.apply import CorruptEntry
 from fastkv._core.state.state_hash import hash_of
-from fastkv.kv.state_machine import CACHE_WARM_KEYS_PER_TICK, HARD_LIMIT
+from fastkv.kv.checkpointer import CACHE_WARM_KEYS_PER_TICK, HARD_LIMIT
 from fastkv.kv.store import StoreFull, StoreMeta, StorePinned
 from tests.kv.machine import Harness, delete, put, segment
 from tests.reference.state_machine import State
@@ -73,36 +73,36 @@ def test_a_configuration_is_recorded_and_changes_nothing_else() -> None:
 
 
 def test_no_checkpoint_is_due_if_nothing_was_applied() -> None:
-    harness = Harness(memtable_bytes=0, checkpoint_log_bytes=0, checkpoint_age_ticks=0)
+    harness = Harness(memtable_bytes=0, log_bytes=0, age_ticks=0)
     harness.ticks(50)
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
 
 
 def test_checkpoint_is_due_by_memtable_size() -> None:
     harness = Harness(memtable_bytes=500_000)
     harness.fill(b"a")
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.apply(put(b"b", bytes(500_000)))
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_checkpoint_is_due_by_log_length_even_if_the_memtable_does_not_grow() -> None:
-    harness = Harness(checkpoint_log_bytes=1000)
+    harness = Harness(log_bytes=1000)
     run = segment(1, put(b"k", bytes(87)))
     assert run.nbytes == 100
     for _ in range(9):
         harness.apply(put(b"k", bytes(87)))
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.apply(put(b"k", bytes(87)))
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_a_run_that_is_applied_in_pieces_counts_once() -> None:
-    harness = Harness(checkpoint_log_bytes=1001)
+    harness = Harness(log_bytes=1001)
     run = segment(1, *[put(b"k", bytes(87))] * 10)
     for index in range(1, 11):
         harness.machine.apply(run, index, index, None)
-    assert not harness.machine.checkpoint_due  # 1000 bytes, not ten times as many
+    assert not harness.checkpointer.is_due  # 1000 bytes, not ten times as many
 
 
 @pytest.mark.parametrize(
@@ -117,49 +117,49 @@ def test_a_large_store_waits_for_more_changes(keys, due_at_bytes, new_due_at_byt
         StoredState(records, StoreMeta(key_count=keys)),
         memtable_bytes=100_000,
         max_memtable_bytes=600_000,
-        checkpoint_log_bytes=100_000 if changed == "one" else 10**9,
+        log_bytes=100_000 if changed == "one" else 10**9,
     )
     names = repeat(b"one") if changed == "one" else (b"%s %d" % (changed.encode(), number) for number in count())
     for name in islice(names, (new_due_at_bytes if changed == "new" else due_at_bytes) // 20_000 - 1):
         harness.apply(put(name, bytes(19_900)))
-        assert not harness.machine.checkpoint_due
+        assert not harness.checkpointer.is_due
     for name in islice(names, 3):
         harness.apply(put(name, bytes(19_900)))
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_checkpoint_is_due_by_age() -> None:
-    harness = Harness(checkpoint_age_ticks=7)
+    harness = Harness(age_ticks=7)
     harness.ticks(100)
     harness.fill(b"a")
     harness.ticks(6)
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.ticks(1)
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 @pytest.mark.parametrize(("keys", "value_bytes", "ticks"), [(1, 1, 10), (3000, 1, 40), (8, 1 << 20, 30)])
 def test_fewer_changes_are_due_sooner_for_a_mirror(keys: int, value_bytes: int, ticks: int) -> None:
-    harness = Harness(mirror_delay_ticks=10)
+    harness = Harness(has_mirror=True, mirror_delay_ticks=10)
     harness.checkpoint()
     harness.apply(*(put(b"%d" % number, bytes(value_bytes)) for number in range(keys)))
     harness.ticks(ticks - 1)
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.ticks(4)
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_age_resets_with_each_checkpoint() -> None:
-    harness = Harness(checkpoint_age_ticks=5)
+    harness = Harness(age_ticks=5)
     harness.fill(b"a")
     harness.ticks(5)
     harness.checkpoint()
     harness.ticks(50)
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.fill(b"b")
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.ticks(5)
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_the_cache_absorbs_a_checkpoint_sooner_while_writes_wait() -> None:
@@ -167,31 +167,31 @@ def test_the_cache_absorbs_a_checkpoint_sooner_while_writes_wait() -> None:
     harness.fill(*(b"%d" % number for number in range(5 * CACHE_WARM_KEYS_PER_TICK)))
     harness.checkpoint()
     harness.fill(b"b")
-    assert harness.machine.over_limit
+    assert harness.checkpointer.over_limit
     harness.ticks(1)
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_no_checkpoint_is_due_while_the_cache_absorbs_the_last_one() -> None:
-    harness = Harness(checkpoint_log_bytes=1, cache_bytes=1 << 20)
+    harness = Harness(log_bytes=1, cache_bytes=1 << 20)
     harness.fill(*(b"%d" % number for number in range(CACHE_WARM_KEYS_PER_TICK + 100)))
     harness.checkpoint()
     harness.fill(b"b")
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.ticks(1)
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.ticks(1)
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 def test_no_checkpoint_is_due_while_one_is_being_written() -> None:
     harness = Harness(memtable_bytes=1)
     harness.fill(b"a")
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.fill(b"b")
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.store.complete()
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
 
 
 # -- what a checkpoint is --------------------------------------------------------------------------------------------
@@ -201,15 +201,15 @@ def test_a_checkpoint_is_the_state_as_it_was_at_its_start() -> None:
     harness = Harness()
     harness.apply(put(b"a", b"1"), put(b"b"), term=2)
     expected = harness.contents()
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.apply(put(b"a", b"2"), delete(b"b"), put(b"c"), term=3)
-    assert harness.machine.durable_applied_index == 0
+    assert harness.checkpointer.stored_index == 0
     harness.store.complete()
     assert sorted(harness.disk.records.items()) == expected
     assert harness.disk.meta == StoreMeta(
         applied_index=2, applied_term=2, revision=2, key_count=2, state_hash=hash_of(expected)
     )
-    assert (harness.machine.durable_applied_index, harness.machine.checkpoints) == (2, 1)
+    assert (harness.checkpointer.stored_index, harness.checkpointer.completed) == (2, 1)
 
 
 def test_a_restart_resumes_from_the_last_checkpoint() -> None:
@@ -220,11 +220,11 @@ def test_a_restart_resumes_from_the_last_checkpoint() -> None:
     harness.apply(*entries[:2])
     harness.checkpoint()
     harness.apply(*entries[2:4])
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.store.close()  # as in a crash: what was under way is lost
 
     again = Harness(harness.disk)
-    assert (again.machine.applied_index, again.machine.durable_applied_index, again.machine.revision) == (2, 2, 2)
+    assert (again.machine.applied_index, again.machine.checkpointer.stored_index, again.machine.revision) == (2, 2, 2)
     again.apply(*entries[2:])
     assert again.contents() == [(key, record.encode()) for key, record in reference.view().items()]
     assert (again.machine.revision, again.machine.key_count) == (reference.revision, len(reference.records))
@@ -241,7 +241,7 @@ def test_equal_entries_give_equal_states_regardless_of_checkpoints(seed: int) ->
         assert harness.apply(entry) == reference.apply([entry])
         dice = rng.random()
         if dice < 0.1 and not harness.store.pending:
-            harness.machine.start_checkpoint()
+            harness.checkpointer.start()
         elif dice < 0.2 and harness.store.pending:
             harness.store.complete()
         elif dice < 0.3 and harness.store.pending:
@@ -252,38 +252,38 @@ def test_equal_entries_give_equal_states_regardless_of_checkpoints(seed: int) ->
 
 def test_an_awaited_checkpoint_starts_immediately() -> None:
     harness, told = Harness(), list[BaseException | None]()
-    harness.machine.checkpoint_soon(told.append)
+    harness.checkpointer.flush(told.append)
     assert told == [None], "there is nothing to write"
     harness.fill(b"a")
-    harness.machine.checkpoint_soon(told.append)
-    harness.machine.checkpoint_soon(told.append)
-    assert harness.machine.checkpoint_due
+    harness.checkpointer.flush(told.append)
+    harness.checkpointer.flush(told.append)
+    assert harness.checkpointer.is_due
     assert len(told) == 1
     harness.checkpoint()
     assert told == [None, None, None]
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
 
 
 def test_a_running_checkpoint_excludes_later_changes() -> None:
     harness, told = Harness(), list[BaseException | None]()
     harness.fill(b"a")
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.fill(b"b")
-    harness.machine.checkpoint_soon(told.append)
-    assert not harness.machine.checkpoint_due
+    harness.checkpointer.flush(told.append)
+    assert not harness.checkpointer.is_due
     harness.store.complete()
     assert told == []
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
     harness.checkpoint()
     assert told == [None]
-    assert harness.machine.durable_applied_index == 2
+    assert harness.checkpointer.stored_index == 2
 
 
 def test_a_checkpoint_waiter_is_notified_of_a_full_disk() -> None:
     harness, told = Harness(), list[BaseException | None]()
     harness.fill(b"a")
-    harness.machine.checkpoint_soon(told.append)
-    harness.machine.start_checkpoint()
+    harness.checkpointer.flush(told.append)
+    harness.checkpointer.start()
     harness.store.fail(full := StoreFull("no room"))
     assert told == [full]
     harness.ticks(10)
@@ -297,21 +297,21 @@ def test_a_checkpoint_waiter_is_notified_of_a_full_disk() -> None:
 def test_a_full_disk_loses_nothing_and_the_checkpoint_is_retried() -> None:
     harness = Harness(memtable_bytes=1, retry_ticks=10)
     harness.fill(b"a", b"b")
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.store.fail(full := StoreFull("no room"))
     harness.fill(b"c")
-    assert harness.machine.checkpoint_error is full
-    assert harness.machine.durable_applied_index == 0
+    assert harness.checkpointer.error is full
+    assert harness.checkpointer.stored_index == 0
     assert [key for key, _ in harness.contents()] == [b"a", b"b", b"c"]
     harness.ticks(9)
-    assert not harness.machine.checkpoint_due
+    assert not harness.checkpointer.is_due
     harness.ticks(1)
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
     harness.checkpoint()
-    assert harness.machine.checkpoint_error is None
+    assert harness.checkpointer.error is None
     assert harness.disk.meta.applied_index == 2  # what was frozen then, not what came after
     assert sorted(harness.disk.records) == [b"a", b"b"]
-    assert harness.machine.checkpoint_due
+    assert harness.checkpointer.is_due
     harness.checkpoint()
     assert sorted(harness.disk.records) == [b"a", b"b", b"c"]
 
@@ -320,43 +320,43 @@ def test_each_failure_restarts_the_retry_delay() -> None:
     harness = Harness(memtable_bytes=1, retry_ticks=3)
     harness.fill(b"a")
     for _ in range(3):
-        assert harness.machine.checkpoint_due
-        harness.machine.start_checkpoint()
+        assert harness.checkpointer.is_due
+        harness.checkpointer.start()
         harness.store.fail(StoreFull("no room"))
-        assert not harness.machine.checkpoint_due
+        assert not harness.checkpointer.is_due
         harness.ticks(3)
     harness.checkpoint()
-    assert harness.machine.checkpoints == 1
+    assert harness.checkpointer.completed == 1
 
 
 def test_any_other_error_stops_the_node_at_the_next_tick() -> None:
     harness = Harness()
     harness.fill(b"a")
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.store.fail(OSError(5, "Input/output error"))
-    assert not harness.machine.checkpoint_due, "what failed is not tried again before the node has ended"
+    assert not harness.checkpointer.is_due, "what failed is not tried again before the node has ended"
     with pytest.raises(OSError, match="Input/output error"):
         harness.machine.tick()
     with pytest.raises(OSError, match="Input/output error"):
         harness.machine.tick()
-    assert harness.machine.durable_applied_index == 0
+    assert harness.checkpointer.stored_index == 0
 
 
 def test_over_the_limit_while_checkpoints_do_not_keep_up() -> None:
     harness = Harness(memtable_bytes=1_000_000, retry_ticks=1)
     harness.apply(put(b"a", bytes(1_000_000)))
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.apply(put(b"b", bytes(HARD_LIMIT * 1_000_000 - 100_000)))
-    assert not harness.machine.over_limit
+    assert not harness.checkpointer.over_limit
     harness.apply(put(b"c", bytes(100_000)))
-    assert harness.machine.over_limit
+    assert harness.checkpointer.over_limit
     harness.store.fail(StoreFull("no room"))
-    assert harness.machine.over_limit
+    assert harness.checkpointer.over_limit
     harness.ticks(1)
     harness.checkpoint()
-    assert harness.machine.over_limit  # what came after still waits for its own
-    harness.machine.start_checkpoint()
-    assert not harness.machine.over_limit
+    assert harness.checkpointer.over_limit  # what came after still waits for its own
+    harness.checkpointer.start()
+    assert not harness.checkpointer.over_limit
 
 
 @pytest.mark.parametrize(
@@ -371,8 +371,8 @@ def test_scans_are_evicted_for_writes_only_if_that_helps(error: StoreFull, writt
     harness = Harness(memtable_bytes=10_000, retry_ticks=10)
     harness.fill(b"a", b"b")
     assert harness.scan(limit=1).cursor
-    harness.machine.start_checkpoint()
+    harness.checkpointer.start()
     harness.apply(put(b"c", bytes(written_bytes)))
     harness.store.fail(error)
     assert len(harness.machine.scan_views) == listings
-    assert harness.machine.checkpoint_due is (listings == 0)  # then there is nothing to wait for
+    assert harness.checkpointer.is_due is (listings == 0)  # then there is nothing to wait for

@@ -15,6 +15,7 @@ from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.state.apply import SLICE_WORK
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
 from fastkv.node import Node, NodeParameters
@@ -92,12 +93,12 @@ class Bench:
         open_limit_bytes: int = 8192,
         member_update_ticks: int = 1,
         memtable_bytes: int = 1 << 20,
-        max_checkpoint_bytes: int = 1 << 62,
         prompt_watches: bool = False,
         loaded_ticks: int = 1,
         slice_work: int = SLICE_WORK,
         history_bytes: int = 64 << 20,
         own_limits: RequestLimits | None = None,
+        **checkpoints: int,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -110,14 +111,8 @@ class Bench:
         self.store = MemoryStore(StoredState(meta=StoreMeta(membership=members.encode() if version else b"")))
         self.machine = StateMachine(
             self.store,
-            memtable_bytes=memtable_bytes,
-            max_checkpoint_bytes=max_checkpoint_bytes,
-            checkpoint_log_bytes=1 << 20,
-            checkpoint_age_ticks=50,
-            retry_ticks=10,
-            max_views=4,
+            CheckpointPolicy(memtable_bytes, log_bytes=1 << 20, age_ticks=50, retry_ticks=10, **checkpoints),
             view_ttl_ticks=100,
-            first_view_id=1,
             slice_work=slice_work,
             history_bytes=history_bytes,
             own_limits=own_limits,

@@ -82,7 +82,7 @@ def with_large_values(count: int, **options: int) -> Bench:
 
 
 def checkpoint(bench: Bench) -> None:
-    bench.machine.start_checkpoint()
+    bench.machine.checkpointer.start()
     bench.store.complete()
     bench.machine.tick()
 
@@ -121,11 +121,9 @@ def test_small_entries_wait_for_a_checkpoint_once_they_have_filled_the_memtable(
     assert {answer[0] for (answer,) in answers} == {Status.OK}
 
 
-@pytest.mark.interpreted
-def test_small_entries_cannot_exhaust_memory_while_checkpoints_fail(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fastkv.kv.state_machine.IN_FLIGHT_MARGIN_BYTES", 6 << 20)
-    bench = with_large_values(20, slice_work=1 << 20, memtable_bytes=2 << 20)
-    bench.machine.checkpoint_error = StoreFull("no space left")
+def test_small_entries_cannot_exhaust_memory_while_checkpoints_fail() -> None:
+    bench = with_large_values(20, margin_bytes=6 << 20, slice_work=1 << 20, memtable_bytes=2 << 20)
+    bench.machine.checkpointer.error = StoreFull("no space left")
     answers = [append_to(bench, b"%d" % number) for number in range(20)]
     for _ in range(30):
         bench.sync()

@@ -135,7 +135,7 @@ def test_a_full_memtable_fails_the_check_only_if_no_checkpoint_finishes() -> Non
     bench.put(b"k")
     bench.node.pump()
     bench.sync()
-    assert bench.machine.over_limit
+    assert bench.machine.checkpointer.over_limit
     assert not failed(bench)
     wait(bench, 6)
     assert failed(bench) == {"checkpoint"}

@@ -228,12 +228,12 @@ def test_no_checkpoint_includes_entries_that_the_local_log_may_lose(three: Bench
     for _ in range(60):
         three.follow()
         three.ticks(1)
-    assert three.machine.checkpoint_due
+    assert three.machine.checkpointer.is_due
     assert not three.store.pending
     three.sync()
     assert three.store.pending
     three.store.complete()
-    assert three.machine.durable_applied_index == 1
+    assert three.machine.checkpointer.stored_index == 1
 
 
 def test_the_log_is_compacted_up_to_what_no_member_needs(single: Bench) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.requests.watches import Watch, WatchFilter, WatchRegistry
 from fastkv.raft_log_types import Segment
@@ -23,10 +24,7 @@ class Node:
 
     def __init__(self, *, limit: int = 10_000, unread_limit: int = 10_000, progress_ticks: int = 10) -> None:
         self.store = MemoryStore(StoredState())
-        self.machine = StateMachine(
-            self.store, memtable_bytes=1 << 20, checkpoint_log_bytes=1 << 20, checkpoint_age_ticks=50, retry_ticks=10,
-            max_views=4, view_ttl_ticks=100, first_view_id=1,
-        )  # fmt: skip
+        self.machine = StateMachine(self.store, CheckpointPolicy(), view_ttl_ticks=100)
         self.watches = WatchRegistry(
             self.machine, limit=limit, unread_limit=unread_limit, progress_ticks=progress_ticks, leader_wait_ticks=9
         )
@@ -46,7 +44,7 @@ class Node:
 
     def install(self) -> None:
         """A snapshot of a later state takes the place of this one."""
-        self.machine.start_checkpoint()
+        self.machine.checkpointer.start()
         self.store.complete()
         self.machine.install()
         self.watches.restart()

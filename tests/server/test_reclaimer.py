@@ -39,7 +39,7 @@ def emptied(monkeypatch):
         return SimpleNamespace(failure=None if fits else OSError(errno.ENOSPC, "full"), is_verified=True)
 
     table = SimpleNamespace(usage=SimpleNamespace(live_bytes=0, garbage_bytes=0), key_count=0)
-    machine = Mock(table=table, unstored_bytes=0, applied_index=1, checkpoint_soon=lambda done: done(None))
+    machine = Mock(table=table, applied_index=1, checkpointer=Mock(unstored_bytes=0, flush=lambda done: done(None)))
     store = Mock(bytes_on_disk=100 * MIB, used_bytes=0, system_bytes=0, released_bytes=0, start_copy=start_copy)
     node = SimpleNamespace(disk_full=True, disk_budget=budget, alarm="")
     space = Reclaimer(node, machine, store, Mock(written_bytes=0), automatic=True, on_fatal=pytest.fail)
@@ -84,6 +84,6 @@ def test_data_that_is_deleted_during_the_checkpoint_is_not_copied_into_the_reser
         copied.append(store.used_bytes)
         return SimpleNamespace(failure=None, is_verified=True)
 
-    space._machine.checkpoint_soon, store.start_copy = checkpoint, start_copy
+    space._machine.checkpointer.flush, store.start_copy = checkpoint, start_copy
     asyncio.run(until_defragmented(space))
     assert copied[0] == sizes_mib[-1] * MIB

@@ -319,7 +319,7 @@ def _() -> AbstractContextManager[Any]:
         compares, then, otherwise, _ = decode(value)
         return encode_command(kind, b"", Transaction(compares, then[:1], otherwise).encode(), session=session, db=db)
 
-    return _misapply(lambda self, kind, body: halve(body) if kind == Kind.ENTRY_TXN and self.checkpoint_due else body)
+    return _misapply(lambda at, kind, body: halve(body) if kind == Kind.ENTRY_TXN and at.checkpointer.is_due else body)
 
 
 @bug("watch-skips-a-revision", "a watch that has caught up does not hear of what was applied in that turn")

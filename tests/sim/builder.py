@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
@@ -71,11 +72,12 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
     store = real.open(machine.node_id, disk, is_cold) if real else MemoryStore(machine.stored, is_cold=is_cold)
     state = StateMachine(
         store,
-        memtable_bytes=1 << 19,         # two arena chunks; the log's length triggers the checkpoints
-        checkpoint_log_bytes=plan.checkpoint_log_bytes,
-        checkpoint_age_ticks=plan.checkpoint_age_ticks,
-        retry_ticks=plan.ticks(1),
-        max_views=4,
+        CheckpointPolicy(
+            memtable_bytes=1 << 19,         # two arena chunks; the log's length triggers the checkpoints
+            log_bytes=plan.checkpoint_log_bytes,
+            age_ticks=plan.checkpoint_age_ticks,
+            retry_ticks=plan.ticks(1),
+        ),
         view_ttl_ticks=1000,
         first_view_id=rng.getrandbits(64),
         history_bytes=plan.history_bytes,

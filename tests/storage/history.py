@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import queue
 
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.storage.history_files import HistoryFiles
-from tests.kv.machine import NEVER, segment
+from tests.kv.machine import segment
 from tests.sim.memory_store import MemoryStore, StoredState
 
 
@@ -24,10 +25,8 @@ class HistoryNode:
             self.path, self.store.meta.revision, **self._options, post_to_loop=lambda *call: self._posted.put(call)
         )
         self.machine = StateMachine(
-            self.store, memtable_bytes=NEVER, checkpoint_log_bytes=NEVER, checkpoint_age_ticks=NEVER, retry_ticks=1,
-            max_views=4, view_ttl_ticks=NEVER, first_view_id=1, history_bytes=0, history_files=self.files,
-            buffer_bytes=self._buffer_bytes,
-        )  # fmt: skip
+            self.store, CheckpointPolicy(), history_bytes=0, history_files=self.files, buffer_bytes=self._buffer_bytes
+        )
         self.history = self.machine.history
         return self
 
@@ -55,7 +54,7 @@ class HistoryNode:
         self.wait_for(self.files.sync)
 
     def checkpoint(self):
-        self.machine.start_checkpoint()
+        self.machine.checkpointer.start()
         self.settle()
         self.store.complete()
         self.machine.tick()

@@ -58,7 +58,7 @@ def test_a_restart_keeps_the_changes_up_to_the_checkpoint_and_drops_those_that_t
 def test_a_checkpoint_waits_for_the_history(tmp_path):
     with HistoryNode(tmp_path) as node:
         node.apply(put(b"k"))
-        node.machine.start_checkpoint()
+        node.machine.checkpointer.start()
         assert not node.store.pending
         assert node.store.meta.revision == 0
         node.settle()

@@ -152,7 +152,7 @@ class BackupServer:
             deliver(status, text or status_message(status))
 
         def confirmed() -> None:
-            self._node.machine.checkpoint_soon(durable)
+            self._node.machine.checkpointer.flush(durable)
             self._node.ingress.request_wake()
 
         def durable(error: BaseException | None) -> None:

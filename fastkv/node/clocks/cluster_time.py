@@ -365,7 +365,7 @@ class ClusterTime:
         The previous time entry must first be applied, or truncated by another leader.
         """
         earliest = self._machine.table.leases.earliest_ms
-        if earliest is None or self.ms_until_expiry() > 0 or self._machine.over_limit:
+        if earliest is None or self.ms_until_expiry() > 0 or self._machine.checkpointer.over_limit:
             return False
         if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index or self._machine.is_pinned:
             return False

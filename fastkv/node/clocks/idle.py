@@ -67,9 +67,10 @@ class IdleTracker:
 
         With `is_awaited`, other nodes wait for a change that only maintenance notices.
         """
-        state = self._raft.commit_index, self._machine.durable_applied_index
+        checkpointer = self._machine.checkpointer
+        state = self._raft.commit_index, checkpointer.stored_index
         version_current = self._raft.membership.version >= self._parameters.protocol_version   # or an update is pending
-        self._settled = state == self._state and version_current and not self._machine.writing and not is_awaited
+        self._settled = state == self._state and version_current and not checkpointer.is_pending and not is_awaited
         self._state = state
 
     @property

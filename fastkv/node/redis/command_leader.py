@@ -405,7 +405,7 @@ class CommandLeader:
     def _max_wait_ticks(self) -> int:
         """How long queued jobs wait. They are refused before their nodes would report an unknown outcome."""
         parameters = self._parameters
-        if self._machine.is_stalled:      # like other writes; see `write_path`
+        if self._machine.checkpointer.is_stalled:      # like other writes; see `write_path`
             return min(parameters.leader_wait_ticks, parameters.request_timeout_ticks) // 2
         return parameters.request_timeout_ticks // 2
 

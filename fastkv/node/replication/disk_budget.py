@@ -92,7 +92,7 @@ class DiskBudget:
 
     def update(self, now: int) -> None:
         """Compute the state and the limit from the latest measurement, and request the next one."""
-        disk, machine = self._disk, self._machine
+        disk, machine, checkpointer = self._disk, self._machine, self._machine.checkpointer
         usage = disk.usage if disk is not None and disk.usage.total_bytes else UNLIMITED
         reserve = self.reserve_bytes = self._configured_bytes or default_reserve_bytes(usage.total_bytes)
         if usage is not self.usage and (history := machine.history.files) is not None:
@@ -111,19 +111,19 @@ class DiskBudget:
         self.limit_bytes = max(min(usage.available_bytes // 4, max((left - reserve) // 2, reserve // 4)), MIB)
         self.is_log_long = self.state != DiskState.DISK_FREE and log_bytes > self.limit_bytes
         machine.table.disk_room_bytes = max(usage.available_bytes * 3 // 4 + usage.reusable_bytes // 2, MIN_ROOM_BYTES)
-        machine.limit_disk(self.limit_bytes, usage.store_bytes, is_short=self.state != DiskState.DISK_FREE)
+        checkpointer.limit_disk(self.limit_bytes, usage.store_bytes, is_short=self.state != DiskState.DISK_FREE)
         if self.state >= DiskState.DISK_FULL or self.is_log_long:
             self._log.shrink()
-            if not machine.writing and (now >= self._checkpoint_at or not has_segment):
+            if not checkpointer.is_pending and (now >= self._checkpoint_at or not has_segment):
                 self._checkpoint_at = now + self._interval_ticks
-                machine.checkpoint_soon(lambda error: None)     # only a checkpoint frees pages and log segments
-        wanted = standing + min(max(0, machine.unstored_bytes - usage.reusable_bytes // 2), MAX_ALLOCATED_BYTES)
+                checkpointer.flush(lambda error: None)     # only a checkpoint frees pages and log segments
+        wanted = standing + min(max(0, checkpointer.unstored_bytes - usage.reusable_bytes // 2), MAX_ALLOCATED_BYTES)
         self._allocate(max(0, wanted - self.lent_bytes - (0 if has_segment else LOG_SEGMENT_BYTES)), standing, now)
 
     def _classify(self, left: int, standing_bytes: int, has_segment: bool) -> int:
         usage, reserve = self.usage, self.reserve_bytes
         margin = reserve // 4 if self.state >= DiskState.DISK_FULL else 0       # so that the state does not flap
-        if isinstance(self._machine.checkpoint_error, DiskFull) or left < standing_bytes // 2:
+        if isinstance(self._machine.checkpointer.error, DiskFull) or left < standing_bytes // 2:
             return DiskState.DISK_EXHAUSTED
         free_bytes = usage.free_bytes + usage.released_bytes
         is_crowded = free_bytes + min(self._log_peak_bytes, reserve // 5) < (reserve + margin) // 4

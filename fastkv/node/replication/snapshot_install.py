@@ -71,7 +71,7 @@ class SnapshotInstaller:
     def advance(self) -> None:
         """Run the next step of the installation, if it can run yet."""
         snapshot = self._snapshot
-        if snapshot is None or self._machine.checkpointing or self._machine.is_applying:
+        if snapshot is None or self._machine.checkpointer.is_writing or self._machine.is_applying:
             return
         if self._ticket is None:
             self._begin(snapshot)
@@ -102,7 +102,7 @@ class SnapshotInstaller:
         """Evict and compact the entries that no member needs. `limit_bytes` is what the disk can keep for them."""
         if self.restarting:
             return
-        raft, log, durable = self._raft, self._log, self._machine.durable_applied_index
+        raft, log, durable = self._raft, self._log, self._machine.checkpointer.stored_index
         raft.log.evict(min(raft.low_water, raft.applied_index))
         if durable <= raft.log.base_index:
             return

@@ -88,16 +88,16 @@ class AdmissionControl:
 
     def update(self, now: int) -> None:
         """Recompute which requests are rejected, and with which status. Called each tick."""
-        ingress, machine, budget = self._ingress, self._machine, self._budget
+        ingress, machine, budget, checkpointer = self._ingress, self._machine, self._budget, self._machine.checkpointer
         if ingress.refuse_writes == Status.SHUTTING_DOWN:
             return
         budget.update(now)
-        error = machine.checkpoint_error
+        error = checkpointer.error
         if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreUnavailable):
             self._log.shrink()
         # Deletions take little memory, so they could pile up into a checkpoint that never fits the disk.
-        outgrows_disk = isinstance(error, DiskFull) and machine.unstored_bytes > machine.table.disk_room_bytes
-        is_stuck = (machine.over_limit and store_full) or outgrows_disk or not self._log.has_space(MIN_LOG_BYTES)
+        outgrows_disk = isinstance(error, DiskFull) and checkpointer.unstored_bytes > machine.table.disk_room_bytes
+        is_stuck = (checkpointer.over_limit and store_full) or outgrows_disk or not self._log.has_space(MIN_LOG_BYTES)
         self._last_alarm = self._hash_checker.alarm
         ingress.refuse_reads = Status.CORRUPT_STATE if self._last_alarm else Status.OK
         if refuse := ingress.refuse_reads or (Status.NO_SPACE if is_stuck else Status.OK):
@@ -123,8 +123,8 @@ class AdmissionControl:
 
     def _has_backlog(self, now: int) -> bool:
         """Return whether work is in progress that will shorten the log."""
-        machine = self._machine
-        return machine.writing or machine.applied_index < self._raft.commit_index or self.awaits_follower(now)
+        has_unapplied = self._machine.applied_index < self._raft.commit_index
+        return self._machine.checkpointer.is_pending or has_unapplied or self.awaits_follower(now)
 
     def _cluster_state(self, now: int) -> int:
         """Return the worst state among the leader, the best majority, and the voters that the data has outgrown."""
@@ -148,7 +148,7 @@ class AdmissionControl:
         budget = self._budget
         self._limiter.disk, self._limiter.disk_room_bytes = state, min(budget.usage.available_bytes // 3, sys.maxsize)
         self._writes.refuses_growth = state >= FULL
-        self._writes.in_flight_limit_bytes = in_flight_bytes = self._machine.unstored_limit_bytes // 2
+        self._writes.in_flight_limit_bytes = in_flight_bytes = self._machine.checkpointer.unstored_limit_bytes // 2
         self._ingress.growth_limit_bytes = 0 if state >= FULL else in_flight_bytes
         if (state >= FULL or self._logged) and (problem := self.problem) != self._logged:
             self._logged = problem

@@ -104,8 +104,8 @@ class LongWork:
             self._began_ns = now_ns
         if machine.table.pauses != self._pauses:
             self._pauses = machine.table.pauses
-            self._expect_progress(machine.unstored_bytes if machine.is_behind else 0)
-        is_working = is_working or (machine.is_behind and now_ns < self._stuck_at_ns)
+            self._expect_progress(machine.checkpointer.unstored_bytes if machine.checkpointer.is_behind else 0)
+        is_working = is_working or (machine.checkpointer.is_behind and now_ns < self._stuck_at_ns)
         lasted_ms, self._is_working = (now_ns - self._began_ns) // _MS, is_working
         # A large entry is announced immediately, because applying it can stall this node.
         is_long = (lasted_ms >= LONG_MS or self._large_index > 0) and now_ns < self._stuck_at_ns

@@ -162,7 +162,8 @@ class ReadPath:
     def _serve(self, batch: ReadBatch, deadline: int) -> tuple[int, ReadBatch, int, int] | None:
         """Serve as much of a batch as possible. Return a `_confirmed` item for the rest, or None if it is done."""
         machine = self._machine
-        can_expire = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
+        has_deadlines = machine.table.leases.earliest_ms is not None
+        can_expire = has_deadlines and self._time.known and not machine.checkpointer.over_limit
         arrival_deadline, self._deadline = self._deadline, deadline
         is_done = batch.serve(machine.table, self._time.now_ms if can_expire else 0, self._ingress.postpone)
         self._deadline = arrival_deadline
@@ -189,7 +190,7 @@ class ReadPath:
 
     def read_time(self) -> tuple[int, bool]:
         """Return the cluster time for a read, and whether the log can delete the keys that have expired by then."""
-        return self._time.expiry_ms, self._time.known and not self._machine.over_limit
+        return self._time.expiry_ms, self._time.known and not self._machine.checkpointer.over_limit
 
     def serve_by_lease(self, now: int) -> None:
         """Serve lease reads without a round: those that request it, or all of them with `lease_reads`.

@@ -93,7 +93,7 @@ class WritePath:
         state = self._raft.leader_state
         if state is not None and (self.is_paused or state.uncommitted.nbytes > self.in_flight_limit_bytes):
             return True
-        return self._machine.is_behind or (state is not None and self._machine.checkpoint_lags)
+        return self._machine.checkpointer.is_behind or (state is not None and self._machine.checkpointer.lags)
 
     # -- routing -------------------------------------------------------------------------------------------------------
 
@@ -268,7 +268,7 @@ class WritePath:
             until = now + self._parameters.leader_wait_ticks // 2 if behind else now
             status = Status.OVERLOADED if behind else Status.NO_LEADER
             # Writes that are only paced wait as long as they can, but fail before a forwarding node gives up on them.
-            is_paced = behind and bool(leader) and not self._machine.is_stalled
+            is_paced = behind and bool(leader) and not self._machine.checkpointer.is_stalled
             paced_until = now + self._parameters.request_timeout_ticks // 5
             queued, self._waiting = self._waiting, deque()
             for waiting in queued:

@@ -11,6 +11,7 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
 from fastkv.node.cluster.gossip import Gossip
@@ -43,10 +44,7 @@ class Peer:
 
     def start(self) -> None:
         """Begin anew, with nothing but the log."""
-        self.machine = StateMachine(
-            MemoryStore(self.stored), memtable_bytes=1 << 20, checkpoint_log_bytes=1 << 20, checkpoint_age_ticks=50,
-            retry_ticks=10, max_views=4, view_ttl_ticks=100, first_view_id=1,
-        )  # fmt: skip
+        self.machine = StateMachine(MemoryStore(self.stored), CheckpointPolicy(), view_ttl_ticks=100)
         self.raft = SimpleNamespace(
             node_id=self.node_id, role=FOLLOWER, term=0, leader="", applied_index=0, propose=self.group.propose,
             log=self.group, membership=SimpleNamespace(voters=tuple(self.group.names)),

@@ -33,7 +33,7 @@ class SlowStore(Cluster):
             self.unwritten = changes.data()
 
         self.store.checkpoint = checkpoint
-        self.machine.start_checkpoint()
+        self.machine.checkpointer.start()
 
     def grow(self, memtables):
         while self.machine.table.active_bytes <= memtables * MEMTABLE_BYTES:
@@ -98,7 +98,7 @@ def test_a_follower_s_writes_wait_for_its_checkpoint(three: Bench):
         entries = {"index": index - 1, "log_term": index - 1, "segments": [Segment(index, 1, builder.take())]}
         three.receive(Message(APPEND, "node-2", "node-1", 1, commit=index, **entries))
         step(5)
-    assert three.machine.over_limit
+    assert three.machine.checkpointer.over_limit
     answers = three.put(b"k")
     step(three.node.parameters.leader_wait_ticks)
     three.store.complete()

@@ -41,7 +41,7 @@ def bench() -> Bench:
     made.put(b"cold", b"from the disk")
     made.node.pump()
     made.sync()
-    made.machine.start_checkpoint()
+    made.machine.checkpointer.start()
     made.store.complete()
     made.store._is_cold = lambda key: key == b"cold"
     return made

@@ -98,7 +98,7 @@ def test_a_lease_outlives_a_long_request_and_then_expires(kind):
 
 
 def test_a_lease_outlives_the_checkpoint_that_a_long_request_needs():
-    cluster = Cluster(max_checkpoint_bytes=200_000)
+    cluster = Cluster(max_unstored_bytes=200_000)
     cluster.fill(4000)
     cluster.step(20)
     cluster.hold_lock()
@@ -106,7 +106,7 @@ def test_a_lease_outlives_the_checkpoint_that_a_long_request_needs():
     while cluster.machine.is_applying:
         cluster.step(stores=False)
     cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10, stores=False)
-    assert cluster.machine.is_behind
+    assert cluster.machine.checkpointer.is_behind
     cluster.step(10)
     assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
 

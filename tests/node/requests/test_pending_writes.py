@@ -11,7 +11,7 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
-from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.checkpointer import Checkpointer
 from fastkv.kv.store import StoreFull
 from fastkv.node.requests.pending_writes import REPLY_BYTES
 from fastkv.raft import FOLLOWER, LEADER, Message
@@ -344,13 +344,13 @@ def test_a_full_disk_refuses_writes_serves_reads_and_recovers(single: Bench) -> 
 @pytest.mark.interpreted
 def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     three.lead()
-    monkeypatch.setattr(StateMachine, "over_limit", True)
+    monkeypatch.setattr(Checkpointer, "over_limit", True)
     for frame in FrameReader(1 << 20).feed(encode_forward(4, batch_of(b"\x01\x00\x00\x00ax"))):
         three.node.peer_frame("node-3", frame[0], frame[2], frame[3], frame[4])
     answers = [three.put(b"a")]
     three.ticks(5)
     assert three.node.raft.log.last_index == 1, "that of the leader's beginning"
-    monkeypatch.setattr(StateMachine, "over_limit", False)
+    monkeypatch.setattr(Checkpointer, "over_limit", False)
     answers.append(three.put(b"b"))
     three.node.pump()
     assert three.node.raft.log.last_index == 4
@@ -366,13 +366,13 @@ def test_a_write_waits_out_a_slow_checkpoint_but_not_beyond_its_timeout(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     single.lead()
-    monkeypatch.setattr(StateMachine, "waits_for_store", True)
+    monkeypatch.setattr(Checkpointer, "waits_for_store", True)
     first = single.put(b"a")
     single.ticks(single.node.parameters.request_timeout_ticks // 2)
     second = single.put(b"b")
     single.ticks(single.node.parameters.request_timeout_ticks // 2)
     assert (first[0][0], second) == (Status.OVERLOADED, [])
-    monkeypatch.setattr(StateMachine, "waits_for_store", False)
+    monkeypatch.setattr(Checkpointer, "waits_for_store", False)
     single.ticks(1)
     single.sync()
     assert second[0][0] == Status.OK
@@ -383,19 +383,19 @@ def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     single.lead()
-    monkeypatch.setattr(StateMachine, "over_limit", True)
+    monkeypatch.setattr(Checkpointer, "over_limit", True)
     refused = single.put(b"a")
     single.ticks(single.node.parameters.request_timeout_ticks)
     assert refused[0][0] == Status.OVERLOADED
     waiting = single.put(b"a")
     single.ticks(1)
     assert waiting == []
-    single.node.machine.checkpoint_error = StoreFull("no room")
+    single.node.machine.checkpointer.error = StoreFull("no room")
     single.ticks(1)
     refused = single.put(b"a")
     single.node.pump()
     assert waiting[0][0] == refused[0][0] == Status.NO_SPACE
-    monkeypatch.setattr(StateMachine, "over_limit", False)
+    monkeypatch.setattr(Checkpointer, "over_limit", False)
     single.ticks(1)
     taken = single.put(b"a")
     single.node.pump()
@@ -411,7 +411,7 @@ def test_a_full_store_gets_the_space_that_the_log_keeps_for_reuse(
     single.lead()
     single.ticks(2)
     assert not asked
-    single.node.machine.checkpoint_error = StoreFull("no room")
+    single.node.machine.checkpointer.error = StoreFull("no room")
     single.ticks(1)
     assert asked
 
@@ -451,7 +451,7 @@ def test_a_node_that_cannot_checkpoint_keeps_committed_entries_in_its_log(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     single.lead()
-    monkeypatch.setattr(StateMachine, "memory_is_full", True)
+    monkeypatch.setattr(Checkpointer, "memory_is_full", True)
     single.ticks(1)
     answer = single.put(b"a")
     single.node.pump()
@@ -459,7 +459,7 @@ def test_a_node_that_cannot_checkpoint_keeps_committed_entries_in_its_log(
     assert single.node.commit_index == 2
     assert single.node.raft.applied_index == 1
     assert answer == []
-    monkeypatch.setattr(StateMachine, "memory_is_full", False)
+    monkeypatch.setattr(Checkpointer, "memory_is_full", False)
     single.ticks(1)
     assert single.node.raft.applied_index == 2
     assert answer[0][0] == Status.OK

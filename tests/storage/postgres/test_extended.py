@@ -62,7 +62,7 @@ def test_every_record_is_shown_rebuilt_and_restored(server: Server, tmp_path: Pa
             state.apply(entry)
         state.start_checkpoint()
         state.finish_checkpoint()
-        assert state.machine.checkpoint_error is None
+        assert state.machine.checkpointer.error is None
     contents, state_hash = state.contents(), state.machine.state_hash
     state.stop()
 

@@ -1,0 +1,324 @@
+"""Schedules checkpoints, and tells the node when its writes must wait for one.
+
+A checkpoint freezes the memtable and passes it to the store, which writes it in the background together with the
+applied index. Reads use the frozen memtable until that write is durable. The store therefore always has a complete
+state, and memory has every later change.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from fastkv._core.state.apply import Table
+from fastkv.kv.change_history import ChangeHistory
+from fastkv.kv.checkpoint import Checkpoint
+from fastkv.kv.scan_views import ScanViews
+from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
+
+HARD_LIMIT = 2
+"""While checkpoints fail, the memtable may grow to this multiple of `memtable_bytes`. Then writes are refused."""
+
+LARGE_STORE_KEYS = 2_000_000
+"""Number of keys at which a store counts as large."""
+
+KEYS_PER_MEMTABLE = 500_000
+"""A large store accumulates `memtable_bytes` of changes per this many keys before a checkpoint."""
+
+CACHE_WARM_KEYS_PER_TICK = 2000
+"""Keys copied from a flushed memtable into the cache per tick. This takes a few tenths of a millisecond."""
+
+URGENT_WARM_KEYS_PER_TICK = 20_000
+"""The same while writes wait for the next checkpoint, which cannot start before the copy is complete."""
+
+SLOW_RETRIES = 30
+"""The mirror is reported as slow once a checkpoint has taken this many retry intervals."""
+
+MIRROR_ROWS_PER_DELAY, MIRROR_ROW_BYTES = 1000, 4096
+"""A checkpoint for the mirror waits one more delay for this many rows. A large row counts once per this many bytes."""
+
+PAGE_BYTES = 4096
+"""A checkpoint may copy a page of the store for each key that it changes."""
+
+IN_FLIGHT_MARGIN_BYTES = 128 << 20
+"""More than the writes that a leader can have in flight when it starts to refuse new ones."""
+
+NEVER = 1 << 50
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointPolicy:
+    """When a checkpoint is due. By default, only a request makes it so."""
+
+    memtable_bytes: int = NEVER
+    max_memtable_bytes: int = 0
+    """The memtable of a large store may grow to this size."""
+    log_bytes: int = NEVER
+    age_ticks: int = NEVER
+    retry_ticks: int = 1
+    max_unstored_bytes: int = NEVER
+    margin_bytes: int = IN_FLIGHT_MARGIN_BYTES
+    """How far committed entries may take the memtable beyond its hard limit."""
+    has_mirror: bool = False
+    """If so, a checkpoint is due at the start, because the mirror may be missing data."""
+    mirror_delay_ticks: int = NEVER
+    """A few changes are due after this time, so that readers of the mirror see them soon."""
+
+
+class Checkpointer:
+    """Moves a table's changes to its store. `applied_meta` returns the meta record of the applied state."""
+
+    def __init__(
+        self,
+        policy: CheckpointPolicy,
+        store: Store,
+        table: Table,
+        history: ChangeHistory,
+        scan_views: ScanViews,
+        applied_meta: Callable[[], StoreMeta],
+    ) -> None:
+        self._policy, self._store, self._table, self._history = policy, store, table, history
+        self._scan_views, self._applied_meta = scan_views, applied_meta
+        self.stored_index = store.meta.applied_index
+        """Index of the last entry in the store. Recovery needs only the log after it."""
+        self.log_bytes = 0
+        """The size of the entries applied since the last checkpoint began."""
+        self.completed = 0
+        self.error: BaseException | None = None
+        """Why the last checkpoint failed. Anything but StoreFull means that the disk is unreliable, and is fatal."""
+        self.is_writing = False
+        """Whether a checkpoint is being written. No snapshot can be installed until it finishes."""
+        self.lags = False
+        """Whether a leader should hold writes back until the next tick, so that the checkpoint can catch up."""
+        self.unstored_limit_bytes = policy.max_unstored_bytes
+        """The limit on `unstored_bytes`, for the memory or the disk."""
+        self._disk_limit_bytes = NEVER
+        self._store_bytes = self._frozen_store_bytes = 0
+        self._is_requested = policy.has_mirror
+        self._is_disk_short = self._awaits_rotation = False
+        self._frozen: Checkpoint | None = None
+        self._age = self._writing_ticks = self._retry_in = 0
+        self._waiters: deque[tuple[int, Callable[[BaseException | None], None]]] = deque()
+
+    def _scaled_limit(self, limit_bytes: int) -> int:
+        """Scale a checkpoint threshold with the number of keys in the store.
+
+        A checkpoint writes whole pages. In a large store, changes rarely share a page unless there are many of them.
+        """
+        keys = self._table.key_count + self._table.active_count       # deleted keys also count as changes
+        if keys < LARGE_STORE_KEYS:
+            return limit_bytes
+        policy = self._policy
+        return max(limit_bytes, min(keys // KEYS_PER_MEMTABLE * policy.memtable_bytes, policy.max_memtable_bytes))
+
+    @property
+    def _due_bytes(self) -> int:
+        """The memtable size that triggers a checkpoint. It is lower for new keys, which often share pages anyway."""
+        due_bytes = self._scaled_limit(self._policy.memtable_bytes)
+        mostly_new = 2 * (self._table.key_count - self._store.meta.key_count) > self._table.active_count
+        return max(self._policy.memtable_bytes, due_bytes // 2) if mostly_new else due_bytes
+
+    @property
+    def log_limit_bytes(self) -> int:
+        """The log size that triggers a checkpoint, and roughly the amount of log compacted after one."""
+        return min(self._scaled_limit(self._policy.log_bytes), self._disk_limit_bytes // 2)
+
+    def limit_disk(self, limit_bytes: int, store_bytes: int, *, is_short: bool) -> None:
+        """Keep `unstored_bytes` within a limit, for a store of this size. On a short disk, free pages early."""
+        self._disk_limit_bytes, self._store_bytes, self._is_disk_short = limit_bytes, store_bytes, is_short
+        self.unstored_limit_bytes = min(limit_bytes, self._policy.max_unstored_bytes)
+
+    @property
+    def _active_store_bytes(self) -> int:
+        """The most that a checkpoint of the active memtable adds to the store. New pages may be half full."""
+        count = self._table.active_count
+        return 2 * self._table.active_bytes + min(count * PAGE_BYTES, self._store_bytes) if count else 0
+
+    @property
+    def unstored_bytes(self) -> int:
+        """The most that the changes in memory add to the store."""
+        return self._frozen_store_bytes + self._active_store_bytes
+
+    @property
+    def waits_for_store(self) -> bool:
+        """Whether more changes might not fit the disk or the memory. If a checkpoint fails, waiting would not help."""
+        if self._history.is_behind:
+            return True
+        return self.unstored_bytes > self.unstored_limit_bytes and self.error is None
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether writes should wait for a checkpoint."""
+        return self.over_limit or self.waits_for_store
+
+    @property
+    def _hard_limit_bytes(self) -> int:
+        return HARD_LIMIT * self._scaled_limit(self._policy.memtable_bytes)
+
+    @property
+    def over_limit(self) -> bool:
+        """Whether to refuse writes because checkpoints are failing or falling behind."""
+        return self._table.active_bytes > self._hard_limit_bytes
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the memtable is over its limit and checkpoints fail, so that writes should not wait long."""
+        return self.error is not None and self.over_limit
+
+    @property
+    def memory_is_full(self) -> bool:
+        """Whether to stop applying entries, to bound memory use while checkpoints fail.
+
+        A leader that is `over_limit` refuses writes, but a follower keeps receiving entries if only its own checkpoints
+        fail.
+        """
+        return self._table.active_bytes > self._hard_limit_bytes + self._policy.margin_bytes
+
+    @property
+    def holds_entries(self) -> bool:
+        """Whether committed entries must wait for a checkpoint to make room."""
+        return self.memory_is_full or self.waits_for_store or (self._awaits_rotation and self.error is None)
+
+    def slice_used_up(self) -> None:
+        """Let the memtable's limit hold back entries: a leader's admission cannot foresee how much small ones write."""
+        self._awaits_rotation = self.over_limit
+
+    @property
+    def _fatal(self) -> BaseException | None:
+        return None if isinstance(self.error, StoreFull) else self.error
+
+    @property
+    def store_away(self) -> str:
+        """Why checkpoints are not reaching the mirror; empty if they are, or if there is no mirror."""
+        if isinstance(self.error, StoreUnavailable):
+            return str(self.error)
+        overdue = self.over_limit or self._writing_ticks > SLOW_RETRIES * self._policy.retry_ticks
+        if self._policy.has_mirror and self.is_writing and overdue:
+            return "a checkpoint is overdue: PostgreSQL is slow or not responding"
+        return ""
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a checkpoint is being written or is waiting for a retry."""
+        return self._frozen is not None
+
+    @property
+    def is_due(self) -> bool:
+        """Whether to start a checkpoint, because of memtable size, log size, age or an explicit request."""
+        if self._fatal is not None or self._table.is_applying:
+            return False            # a fatal error is not retried
+        if self._frozen is not None:
+            return not self.is_writing and self._retry_in <= 0
+        if self._table.is_flushing:
+            return False            # the last checkpoint is still being copied into the cache
+        if self._table.applied_index == self.stored_index:
+            # An empty checkpoint compares the mirror with the store, in case it was restored to an older state.
+            return self._is_requested or (self._policy.has_mirror and self._writing_ticks >= self._policy.age_ticks)
+        return (
+            bool(self._waiters)
+            or self._is_requested
+            or self._table.active_bytes >= self._due_bytes
+            or self._active_store_bytes >= self.unstored_limit_bytes // 2
+            or self.log_bytes >= self.log_limit_bytes
+            or self._age >= self._policy.age_ticks
+            or (self._policy.has_mirror and self._age >= self._mirror_age_ticks)
+        )
+
+    @property
+    def _mirror_age_ticks(self) -> int:
+        """The age at which changes are due for the mirror.
+
+        It grows with their size. Under heavy load it is never reached, so checkpoints stay large and efficient.
+        """
+        rows = self._table.active_count + self._table.active_bytes // MIRROR_ROW_BYTES
+        return self._policy.mirror_delay_ticks + self._policy.mirror_delay_ticks * rows // MIRROR_ROWS_PER_DELAY
+
+    def flush(self, done: Callable[[BaseException | None], None]) -> None:
+        """Request a checkpoint, and call `done` once the store has everything applied so far.
+
+        `done` receives None on success, or StoreFull if there is no space for the checkpoint.
+        """
+        self._waiters.append((self._table.applied_index, done))
+        self._notify_waiters(None)
+
+    def request(self) -> None:
+        """Make a checkpoint due even if nothing has changed. The end of a running one cancels the request."""
+        self._is_requested = True
+
+    def _notify_waiters(self, full: StoreFull | None) -> None:
+        """Call the waiters whose checkpoint is durable, or all waiters if the store is full."""
+        while self._waiters and (full or self._waiters[0][0] <= self.stored_index):
+            index, done = self._waiters.popleft()
+            done(full if index > self.stored_index else None)
+
+    def tick(self, passed: int = 1) -> None:
+        """Advance time by `passed` ticks. Raises the checkpoint's error if one failed fatally."""
+        if (fatal := self._fatal) is not None:
+            raise fatal
+        if self._table.is_flushing:
+            self._table.warm_cache(URGENT_WARM_KEYS_PER_TICK if self.is_behind else CACHE_WARM_KEYS_PER_TICK)
+        self.lags = self._frozen is not None and self._frozen.pace_writes(passed, self._reserve_used)
+        self._retry_in -= passed
+        self._writing_ticks += passed
+        self._age = self._age + passed if self._table.applied_index != self.stored_index else 0
+
+    def start(self) -> None:
+        """Start writing the applied state to the store. The applied entries must be durable in the log."""
+        if self._table.is_applying:
+            raise AssertionError("cannot start a checkpoint while an entry is partly applied")
+        if self._frozen is None:
+            meta = self._applied_meta()
+            self._frozen_store_bytes = self._active_store_bytes
+            self._frozen = Checkpoint(self._table.rotate(), self._table.take_system_changes(), meta, self._fullness)
+            self._scan_views.on_memtable_rotated()
+            self.log_bytes = self._age = 0
+            self._is_requested = self._awaits_rotation = False
+        self.is_writing, self._writing_ticks = True, 0
+        # The log is compacted after the checkpoint, and nothing else could restore the changes before it.
+        frozen = self._frozen
+        self._history.sync(partial(self._store.checkpoint, frozen.changes, frozen.meta, self._checkpoint_done))
+
+    @property
+    def _reserve_used(self) -> float:
+        """How far the memtable has grown from its usual size, 0, to its hard limit, 1."""
+        return (HARD_LIMIT * self._table.active_bytes / max(1, self._hard_limit_bytes) - 1) / (HARD_LIMIT - 1)
+
+    def _fullness(self) -> float:
+        """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.
+
+        A large store may use all the time until writes would block: the longer one checkpoint takes, the more changes
+        share the next.
+        """
+        budget_bytes = self._hard_limit_bytes - self._policy.memtable_bytes
+        if self._waiters or self._is_disk_short:
+            return 1
+        return max(self._table.active_bytes / budget_bytes, 2 * self._active_store_bytes / self.unstored_limit_bytes)
+
+    def _checkpoint_done(self, error: BaseException | None) -> None:
+        assert self._frozen is not None
+        self.is_writing = False
+        self.error = error
+        if error is None:
+            self.stored_index = self._frozen.meta.applied_index
+            # The pages that a commit frees can be reused only after the next one.
+            self._is_requested = self._is_disk_short and self._frozen_store_bytes > 0
+            self._frozen, self._frozen_store_bytes = None, 0
+            self._table.flushed()
+            self.completed += 1
+            self._notify_waiters(None)
+        elif isinstance(error, StoreFull):
+            self._retry_in = self._policy.retry_ticks      # reads keep using the frozen memtable until the retry
+            self._notify_waiters(error)
+            if isinstance(error, StorePinned) and self.over_limit:
+                self._scan_views.close()            # scans can restart, but writes need the space
+                self._retry_in = 0
+
+    def restart(self) -> None:
+        """Drop the frozen state, because the store has installed a snapshot."""
+        self.stored_index = self._store.meta.applied_index
+        self._frozen, self._awaits_rotation, self._is_requested = None, False, self._policy.has_mirror
+        self.error = self._fatal
+        self.log_bytes = self._age = self._retry_in = self._frozen_store_bytes = 0
+        self._notify_waiters(None)
