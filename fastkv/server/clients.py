@@ -22,7 +22,7 @@ from fastkv.server.client_memory import Evictable
 from fastkv.server.idle_timeout import IdleTimeout
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.diagnostics.slow_log import SlowClient
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import Caller
 from fastkv.service.request_metrics import op_of
 
@@ -34,7 +34,7 @@ class Clients:
     """The clients of one node. The Redis API logs its slow commands itself."""
 
     def __init__(
-        self, service: Service, binary: BinaryServer, redis: RedisServer, http: HttpServer, etcd: EtcdServer | None
+        self, service: NodeService, binary: BinaryServer, redis: RedisServer, http: HttpServer, etcd: EtcdServer | None
     ) -> None:
         self._service, self._binary, self._redis, self._http, self._etcd = service, binary, redis, http, etcd
         self._slow_log = service.diagnostics.slow_log

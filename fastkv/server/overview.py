@@ -20,8 +20,8 @@ from fastkv.node import NodeStatus
 from fastkv.node.cluster.members import member_role
 from fastkv.raft import LEADER
 from fastkv.server.metrics import NodeStats
-from fastkv.service.node_service import ROLE_NAMES
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
+from fastkv.service.status_reports import ROLE_NAMES
 
 READ_OPS = frozenset({"get", "scan", *redis_server.READ_OPS, *etcd_metrics.READ_OPS})
 WRITE_OPS = frozenset(

@@ -54,8 +54,9 @@ from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
 from fastkv.service.diagnostics import latency
 from fastkv.service.history_transfer import HistoryTransfer
-from fastkv.service.node_service import ROLE_NAMES, NodeService
+from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
+from fastkv.service.status_reports import ROLE_NAMES, StatusSources
 from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
 
@@ -193,20 +194,14 @@ class Runtime:
         self._reclaimer = Reclaimer(
             self.node, self.machine, self.store, self.log, automatic=config.storage.auto_defrag, on_fatal=self._abort
         )
-        self.service = NodeService(
-            config,
-            self.node,
-            lambda: self.metrics.render(),
-            lambda: self.overview.describe(self._stats()),
-            lambda: self.links.missing,
-            parts.archive,
-            encryption,
-            self.links.offer,
+        sources = StatusSources(
+            metrics=lambda: self.metrics.render(),
+            overview=lambda: self.overview.describe(self._stats()),
+            missing_peers=lambda: self.links.missing,
             tls_problems=lambda: self.links.tls_problems,
-            is_draining=self.links.is_draining,
-            links=self.links,
-            defragment=self._reclaimer.defragment,
+            archive=parts.archive,
         )
+        self.service = NodeService(config, self.node, sources, self.links, encryption, self._reclaimer.defragment)
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
         self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
@@ -295,7 +290,7 @@ class Runtime:
         self.node.stop()
         self._history_transfer.stop()
         await self._reclaimer.close()
-        await self.service.scan_forwarder.close()
+        await self.service.scans.forwarder.close()
         self.service.authenticator.close()
         await self.http.close()
         await self.redis.close()

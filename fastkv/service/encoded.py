@@ -1,16 +1,27 @@
 """`EncodedService`: a node's requests and results in the encoding of the binary protocol, which the log also stores.
 
-The binary API passes these bytes through. Every other API uses `KeyValueService`, which is built on this interface.
+The binary API passes these bytes through. Every other API uses `KeyValueService`, which is built on this class.
 `db` selects the database of a request, and must be below `limits.databases`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Protocol
+import logging
+from collections.abc import Callable, Sequence
 
-from fastkv.node.requests.watches import WatchCallback, WatchFilter
-from fastkv.service.principal import Caller
+from fastkv._core.codes import Status
+from fastkv._core.frontend.denials import action_denied, range_denied
+from fastkv._core.frontend.replies import CallbackSink, status_message
+from fastkv._core.internal_key import split_key
+from fastkv._core.operations import KeyAccess
+from fastkv._core.state.leases import LISTED_LEASE
+from fastkv.node import Node
+from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
+from fastkv.service.principal import READ_EVERYTHING, Caller
+from fastkv.service.slices import map_in_chunks
+from fastkv.wire.watches import Lease, encode_lease_keys, encode_lease_list, encode_leases_header
+
+log = logging.getLogger(__name__)
 
 Deliver = Callable[[int, int, int, bytes], None]
 """`deliver(status, flags, revision, payload)` receives the result of a request, exactly once, on the event loop.
@@ -21,8 +32,27 @@ error. `deliver` may be called before the method that received it returns.
 """
 
 
-class EncodedService(Protocol):
-    """Implemented by `node_service.NodeService`, and by a fake in the tests."""
+class EncodedService:
+    """Submits the requests on keys, leases and watches to a node. `scans` has the reads of ranges."""
+
+    def __init__(self, node: Node, is_auth_enabled: Callable[[], bool]) -> None:
+        self._node = node
+        self._is_auth_enabled = is_auth_enabled
+        self._sinks: dict[Caller, CallbackSink] = {}
+
+    def drop_sink(self, caller: Caller) -> None:
+        """Drop the sink of a caller that has been revoked."""
+        self._sinks.pop(caller, None)
+
+    def sink_of(self, caller: Caller) -> CallbackSink:
+        """Return the sink for a caller's results. The node identifies the caller by its sink."""
+        sink = self._sinks.get(caller)
+        if sink is None:
+            sink = self._sinks[caller] = CallbackSink(self._node.outbox, self._callback_failed, caller)
+        return sink
+
+    def _callback_failed(self, error: BaseException) -> None:
+        log.error("a response callback raised an exception", exc_info=error)
 
     def write(
         self,
@@ -52,6 +82,26 @@ class EncodedService(Protocol):
         * OUTCOME_UNKNOWN: the write may or may not have been applied;
         * INVALID_KEY, KEY_TOO_LARGE, VALUE_TOO_LARGE, INVALID_REQUEST, UNSUPPORTED: never attempted.
         """
+        sink = self.sink_of(caller)
+        self._node.ingress.submit(
+            sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once, db=db,
+            flags=flags,
+        )  # fmt: skip
+
+    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
+        """Read one key with the given `Consistency`.
+
+        Deliver OK with the key's record as payload (a 32-byte header, then the value), or KEY_NOT_FOUND. With the STALE
+        flag, either payload starts with u64 applied index, u32 age in milliseconds, u32 0. The errors are NO_LEADER,
+        TIMEOUT, OVERLOADED, SHUTTING_DOWN, and those for an invalid request.
+        """
+        sink = self.sink_of(caller)
+        self._node.ingress.get(sink, sink.expect(deliver), key, consistency, db)
+
+    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
+        """Read one key at a revision. Deliver as `read` does, or COMPACTED (oldest revision) or FUTURE_REVISION."""
+        sink = self.sink_of(caller)
+        self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision, db)
 
     def watch(
         self,
@@ -70,32 +120,128 @@ class EncodedService(Protocol):
         or the reason why the node cannot serve. With PERMISSION_DENIED, `events` is the error message. `unread()`
         returns how many bytes are still buffered for the client.
         """
+        if db >= self._node.ingress.databases:
+            notify(Status.INVALID_DATABASE, 0, b"")
+            return lambda: None
+        watch: Watch | None = None
+        ended = False
+        keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
+        if not may_read(caller, *keys, db):
+            notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
+            return lambda: None
+
+        def begin() -> None:
+            nonlocal watch
+            if ended:
+                return
+            if may_read(caller, *keys, db):        # the caller's token may have expired meanwhile
+                watch = self._node.watches.open(watch_filter.in_db(db), after, notify, unread)
+            else:
+                notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
+
+        def end() -> None:
+            nonlocal ended, watch
+            ended = True
+            if watch is not None:
+                self._node.watches.cancel(watch)
+                watch = None        # `notify` refers to this function, and that cycle would delay freeing both
+
+        ingress = self._node.ingress
+        if ingress.refuse_reads:
+            notify(ingress.refuse_reads, 0, b"")
+        else:       # without a read round, a lagging node could start before changes that the caller has seen
+            ingress.add_read_task(begin, lambda status: None if ended else notify(status, 0, b""))
+        return end
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0, *, with_keys: bool = True) -> None:
         """Read all leases (`lease_id` 0), or one lease with its keys. The payload of OK is a LEASES response body."""
 
-    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
-        """Read one key at a revision. Deliver as `read` does, or COMPACTED (oldest revision) or FUTURE_REVISION."""
+        def serve() -> None:
+            leases, now_ms = self._node.leases, self._node.time.now_ms
+            if not lease_id:
+                packed = leases.pack_leases()
+                listed = range(0, len(packed), LISTED_LEASE.size)
 
-    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
-        """Read one key with the given `Consistency`.
+                def encoded(offsets: Sequence[int]) -> bytes:
+                    some = (LISTED_LEASE.unpack_from(packed, offset) for offset in offsets)
+                    return encode_lease_list(
+                        [Lease(one, ttl, max(0, deadline - now_ms), count) for one, ttl, deadline, count in some]
+                    )
 
-        Deliver OK with the key's record as payload (a 32-byte header, then the value), or KEY_NOT_FOUND. With the STALE
-        flag, either payload starts with u64 applied index, u32 age in milliseconds, u32 0. The errors are NO_LEADER,
-        TIMEOUT, OVERLOADED, SHUTTING_DOWN, and those for an invalid request.
-        """
+                head = encode_leases_header(now_ms, len(listed), 0)
+                map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
+            elif (shown := leases.summarize_lease(lease_id)) is None:
+                deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
+            elif caller.may_read_everything or caller.owns(leases.owner_of(lease_id)):
+                ttl_ms, deadline, count = shown
+                described = leases.describe_lease(lease_id) if with_keys else None
+                lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), count)
+                _deliver_lease(caller, db, now_ms, lease, described[2] if described else [], deliver)
+            else:
+                text = action_denied(caller, f"inspect lease {lease_id}", f"owning it, or {READ_EVERYTHING}")
+                deliver(Status.PERMISSION_DENIED, 0, 0, text)
 
-    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
-        """Read one page of a range. `body` is a SCAN request body, and the payload of OK is a SCAN response body.
-
-        The errors are those of `read`, and CURSOR_EXPIRED if the cursor's view has been released.
-        """
+        if self.reject_invalid_db(db, deliver):
+            return
+        if lease_id or caller.may_read_everything:
+            self.after_read_index(serve, deliver)
+        else:
+            deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", READ_EVERYTHING))
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once this node has applied all previously acknowledged writes. The errors are those of `read`."""
+        self.after_read_index(lambda: deliver(Status.OK, 0, 0, b""), deliver)
 
     def confirm_permissions(self, deliver: Deliver) -> None:
         """Deliver OK once this node has applied every acknowledged change of users, roles and tokens.
 
         Without `auth.enabled`, OK is delivered immediately. The errors are those of `read`.
         """
+
+        def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
+            if status == Status.OVERLOADED and not self._node.ingress.refuse_reads:
+                self.confirm(confirmed)         # retry: a permission change rejects the reads in flight
+            else:
+                deliver(status, flags, revision, payload)
+
+        if self._is_auth_enabled():
+            self.confirm(confirmed)
+        else:
+            deliver(Status.OK, 0, 0, b"")
+
+    def reject_invalid_db(self, db: int, deliver: Deliver) -> bool:
+        """Deliver INVALID_DATABASE and return True unless clients may use `db`. For reads that bypass the ingress."""
+        if db < self._node.ingress.databases:
+            return False
+        deliver(Status.INVALID_DATABASE, 0, 0, status_message(Status.INVALID_DATABASE))
+        return True
+
+    def after_read_index(self, serve: Callable[[], None], deliver: Deliver) -> None:
+        """Call `serve` once a read round has confirmed this node's state, or deliver the error."""
+        ingress = self._node.ingress
+        if ingress.refuse_reads:
+            deliver(ingress.refuse_reads, 0, 0, status_message(ingress.refuse_reads))
+        else:
+            ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
+
+
+def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
+    """Return whether a caller may read all of [start, end)."""
+    return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end, db)
+
+
+def _deliver_lease(caller: Caller, db: int, now_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:
+    """Deliver a lease with those of its internal `keys` that are in a database and that the caller may read."""
+    counts = []
+
+    def encoded(some: Sequence[bytes]) -> bytes:
+        in_db = (key for its_db, key in map(split_key, some) if its_db == db)
+        readable = [key for key in in_db if may_read(caller, key, key + b"\0", db)]
+        counts.append(len(readable))
+        return encode_lease_keys(readable)
+
+    def finish(chunks: list[bytes]) -> None:
+        head = encode_leases_header(now_ms, 1, sum(counts)) + encode_lease_list([lease])
+        deliver(Status.OK, 0, 0, b"".join([head, *chunks]))
+
+    map_in_chunks(keys, encoded, finish)

@@ -31,6 +31,7 @@ from fastkv.service.results import (
     decode_record,
     decode_write,
 )
+from fastkv.service.scans import ScanService
 from fastkv.wire.client import STALE_PREFIX_BYTES, decode_stale_prefix, encode_scan_request
 from fastkv.wire.requests import (
     Get,
@@ -60,8 +61,8 @@ _RESULT_DROPPED: Final = int(FrameFlag.RESULT_DROPPED)
 class KeyValueService:
     """The keys, leases and watches of a node. `once` is an idempotency key: a retry gets the first result."""
 
-    def __init__(self, node: EncodedService) -> None:
-        self._node = node
+    def __init__(self, node: EncodedService, scans: ScanService) -> None:
+        self._node, self._scans = node, scans
 
     def get(self, caller: Caller, request: Get, done: Callable[[GetResult | Failure], None]) -> None:
         """Read one key. A missing key is not a failure."""
@@ -87,7 +88,7 @@ class KeyValueService:
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             done(Page(payload) if status == _OK else Failure(status, payload, revision))
 
-        self._node.scan(caller, encode_scan_request(scan_request(request)), deliver, request.db or 0)
+        self._scans.scan(caller, encode_scan_request(scan_request(request)), deliver, request.db or 0)
 
     def write(
         self,

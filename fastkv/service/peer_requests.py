@@ -33,6 +33,8 @@ class Links(Protocol):
     """The links to the other nodes. Implemented by `server.peer_link.PeerLinks`, which documents the methods."""
 
     def send(self, node_id: str, frame: bytes) -> bool: ...
+    def offer(self, frame: bytes) -> None: ...
+    def is_draining(self) -> bool: ...
     def linked_with(self, version: int) -> list[str]: ...
     def is_responsive(self, node_id: str) -> bool: ...
     def states(self) -> dict[str, LinkState]: ...
@@ -41,7 +43,7 @@ class Links(Protocol):
 class PeerRequests:
     """Sends this node's requests, and passes those of its peers to `handlers`. `wake` makes the links flush."""
 
-    def __init__(self, links: Links | None, wake: Callable[[], object]) -> None:
+    def __init__(self, links: Links, wake: Callable[[], object]) -> None:
         self._links, self._wake = links, wake
         self.handlers: dict[type[PeerRequest], Callable[[str, Any], Awaitable[PeerReply]]] = {}
         """The handler of each type of request. It receives the sender's node ID and the request."""
@@ -54,7 +56,7 @@ class PeerRequests:
     @property
     def linked(self) -> list[str]:
         """The peers that have a link and support these requests."""
-        return [] if self._links is None else self._links.linked_with(PEER_REQUEST_MIN_VERSION)
+        return self._links.linked_with(PEER_REQUEST_MIN_VERSION)
 
     @property
     def reachable(self) -> list[str]:
@@ -63,16 +65,16 @@ class PeerRequests:
 
     def has_link(self, peer: str) -> bool:
         """Return whether a peer has a link of any protocol version."""
-        return self._links is not None and peer in self._links.linked_with(0)
+        return peer in self._links.linked_with(0)
 
     @property
     def link_states(self) -> dict[str, LinkState]:
         """The state of the link to each peer that has one."""
-        return {} if self._links is None else self._links.states()
+        return self._links.states()
 
     def is_responsive(self, peer: str) -> bool:
         """Return whether a peer has a link and answers pings."""
-        return self._links is not None and self._links.is_responsive(peer)
+        return self._links.is_responsive(peer)
 
     async def ask(self, peer: str, request: PeerRequest) -> PeerReply | None:
         """Send a request to a linked peer. Return None if no reply arrives within a second, or the link breaks."""
@@ -124,4 +126,4 @@ class PeerRequests:
 
     def _send(self, peer: str, frame: bytes) -> bool:
         self._wake()
-        return self._links is not None and self._links.send(peer, frame)
+        return self._links.send(peer, frame)

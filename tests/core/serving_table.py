@@ -24,7 +24,7 @@ class Node:
         self.table = Table({}.get)
         self.ingress = Ingress(self.table, lambda: None, value_limit_bytes=1 << 20, open_limit_bytes=1 << 24)
         self.ingress.protocol_version = self.ingress.newest_version = version
-        self.kv = KeyValueService(self)
+        self.kv = KeyValueService(self, None)
         self.index = 1
 
     def write(self, caller, operation, key, argument, deliver, *, once=None, **options):

@@ -186,7 +186,7 @@ class InProcessNode(Node):
         """Return whether the node has a leader, has caught up, knows the time and uses its newest protocol version."""
         node = self.runtime.node
         is_current = node.leader and node.time.known and node.versions.cluster == node.versions.newest
-        return bool(is_current) and has_started(self.call(self.runtime.service.health))
+        return bool(is_current) and has_started(self.call(self.runtime.service.reports.health))
 
     def stop_clock(self) -> None:
         """Let only `pass_time` advance the clock of TTLs and leases, so that a test can assert them exactly."""

@@ -91,7 +91,7 @@ def test_a_cluster_error_marks_the_span_as_failed(api: HttpApi, traced: Traced) 
 
 
 def test_an_exception_ends_the_span_too(api: HttpApi, traced: Traced) -> None:
-    with mock.patch.object(api.service, "read", side_effect=RuntimeError("a fault")):
+    with mock.patch.object(api.service.encoded, "read", side_effect=RuntimeError("a fault")):
         api.request("GET", "/kv/a")
     (span,) = api.call(traced.spans)
     assert attributes(span)["fastkv.code"] == "INTERNAL_ERROR"

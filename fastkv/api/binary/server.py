@@ -113,7 +113,7 @@ class BinaryServer:
         self._limit = redis.limit
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
-        self._watches = BinaryWatches(service, node.ingress.request_wake)
+        self._watches = BinaryWatches(service.encoded, node.ingress.request_wake)
         self.peer_bytes: defaultdict[str, int] = defaultdict(int)
         """The size of the frames' bodies that each peer has sent."""
         self.connections: set[BinaryConnection] = set()
@@ -255,7 +255,7 @@ class BinaryServer:
                     return          # closed, or accepted by another HELLO meanwhile
                 if caller is None:
                     # A node that cannot link never loads the users, so no client could read the cause in its status.
-                    causes = self._service.tls_failures() if reason == USERS_NOT_LOADED else []
+                    causes = self._service.reports.tls_failures() if reason == USERS_NOT_LOADED else []
                     status = RETRYABLE_FAILURES.get(reason, Status.UNAUTHENTICATED)
                     connection.close_with_error(status, "; ".join([reason, *causes[:1]]))
                 else:
@@ -308,7 +308,7 @@ class BinaryServer:
         else:
             allowance = self._service.addresses.of(network_of(connection.get_extra_info))
             connection.configure(Role.CLIENT, "", frame_bytes, caller, allowance)
-        leader, address = self._service.leader()
+        leader, address = self._service.reports.leader()
         reply = HelloReply(
             version,
             frame_bytes,
@@ -346,7 +346,7 @@ class BinaryServer:
                     payload = revision.to_bytes(8, "little")
                 self._reply(connection, request_id, Opcode.SCAN, status, payload or status_message(status), received_us)
 
-            self._service.scan(connection.caller, body, deliver, db)
+            self._service.scans.scan(connection.caller, body, deliver, db)
         elif opcode == Opcode.WATCH:
             self._watches.handle_request(connection, request_id, body, db)
         elif opcode == Opcode.LEASES:
@@ -358,7 +358,8 @@ class BinaryServer:
         elif opcode == Opcode.BACKUP:
             self._backup(connection, request_id, body)
         elif opcode == Opcode.STATUS:
-            self._reply(connection, request_id, opcode, Status.OK, orjson.dumps(self._service.status_with_leader()))
+            report = self._service.reports.status_with_leader()
+            self._reply(connection, request_id, opcode, Status.OK, orjson.dumps(report))
         else:
             self._reply(connection, request_id, opcode, Status.UNKNOWN_OPCODE, f"unknown opcode {opcode:#x}".encode())
 
@@ -384,7 +385,7 @@ class BinaryServer:
             self._reply(connection, request_id, Opcode.LEASES, status, payload, received_us)
 
         if len(body) == 8:
-            self._service.leases(connection.caller, int.from_bytes(body, "little"), deliver, db)
+            self._service.encoded.leases(connection.caller, int.from_bytes(body, "little"), deliver, db)
         else:
             deliver(Status.INVALID_REQUEST, 0, 0, b"invalid LEASES body: expected a u64 lease ID")
 
@@ -394,7 +395,7 @@ class BinaryServer:
         except ValueError as error:
             self._reply(connection, request_id, Opcode.LOG, Status.INVALID_REQUEST, str(error).encode())
         else:
-            response = orjson.dumps(self._service.log(first, limit))
+            response = orjson.dumps(self._service.reports.log(first, limit))
             self._reply(connection, request_id, Opcode.LOG, Status.OK, response)
 
     def _backup(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:

@@ -14,7 +14,7 @@ from fastkv.api.etcd.retries import CallError, Requests, resolve
 
 
 async def submit(requests: Requests, request: dict[str, Any]) -> tuple[int, dict[str, Any]]:
-    """Return the status and the reply of a request; see `Service.admin`."""
+    """Return the status and the reply of a request; see `NodeService.admin`."""
     result = asyncio.get_running_loop().create_future()
     requests.context.service.admin(requests.caller, request, lambda *reply: resolve(result, reply))
     reply: tuple[int, dict[str, Any]] = await result

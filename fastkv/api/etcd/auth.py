@@ -16,7 +16,7 @@ from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service import logins
 from fastkv.service.authentication import RETRYABLE_FAILURES, AuthCallback
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.wire.credentials import encode_plain
 
@@ -33,19 +33,19 @@ REJECTIONS = {caller: error for error, caller in _REJECTED.items()}
 _WATCH_PATH = METHODS["Watch/Watch"].path.encode()
 
 
-def error_of(service: Service, status: int, message: bytes = b"") -> errors.Error:
+def error_of(service: NodeService, status: int, message: bytes = b"") -> errors.Error:
     """Return the error for a fastkv status, like `errors.error_of`, but as etcd reports a change of permissions.
 
     Such a change rejects the waiting requests as OVERLOADED. Both errors mean "not done", but etcd's clients retry only
     after OLD_REVISION.
     """
     is_overloaded = status == Status.OVERLOADED
-    if is_overloaded and service.auth_enabled and time.monotonic() - service.auth_changed_at < RECENT_CHANGE_S:
+    if is_overloaded and service.auth_enabled and time.monotonic() - service.authenticator.loaded_at < RECENT_CHANGE_S:
         return OLD_REVISION
     return errors.error_of(status, message)
 
 
-def default_caller(service: Service, get_extra_info: Callable[[str], Any]) -> Caller | None:
+def default_caller(service: NodeService, get_extra_info: Callable[[str], Any]) -> Caller | None:
     """Return the caller of all calls on a connection, or None if each call must be authenticated."""
     if service.auth_enabled or (service.config.tls.verify_clients and not get_extra_info("peercert")):
         return None
@@ -53,7 +53,7 @@ def default_caller(service: Service, get_extra_info: Callable[[str], Any]) -> Ca
 
 
 def authenticate(
-    service: Service, call: Call, token: bytes | None, get_extra_info: Callable[[str], Any],
+    service: NodeService, call: Call, token: bytes | None, get_extra_info: Callable[[str], Any],
     on_caller: Callable[[Caller], object],
 ) -> None:  # fmt: skip
     """Identify a call's caller and pass it to `on_caller`, possibly before returning, or else fail the call.
@@ -88,9 +88,9 @@ def authenticate(
 
 
 def identify(
-    service: Service, token: bytes | None, get_extra_info: Callable[[str], Any], on_result: AuthCallback
+    service: NodeService, token: bytes | None, get_extra_info: Callable[[str], Any], on_result: AuthCallback
 ) -> None:
-    """Check a token or, without one, the connection's certificate; see `Service.authenticate`."""
+    """Check a token or, without one, the connection's certificate; see `NodeService.authenticate`."""
     text, certificate = (token or b"").decode("latin-1"), get_extra_info("peercert")
     credentials = f"Bearer {text}" if text and " " not in text else text
     name = common_name(certificate) if certificate else ""
@@ -109,7 +109,7 @@ def handlers(context: Context) -> dict[str, Handler]:
 
         def finish(caller: Caller | None, reason: str) -> None:
             if caller is not None and caller.name == name:
-                service.issue_login_token(name, password, respond)
+                service.authenticator.issue_login_token(name, password, respond)
             elif reason in RETRYABLE_FAILURES:
                 call.fail(RETRYABLE_FAILURES[reason])
             else:

@@ -13,7 +13,7 @@ from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.etcd.range_queue import RangeQueue
 from fastkv.api.etcd.schema import METHODS, pb
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 
 
 def numeric_id(*names: str) -> int:
@@ -25,7 +25,7 @@ def numeric_id(*names: str) -> int:
 class Context:
     """One node, as etcd's services see it."""
 
-    service: Service
+    service: NodeService
     backups: BackupServer
     endpoint: Endpoint
     on_stop: list[Callable[[], object]] = field(default_factory=list)

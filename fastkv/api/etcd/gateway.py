@@ -55,8 +55,9 @@ class Gateway(HttpServer):
         self.render_metrics: Callable[[], bytes] = bytes
         self.streams: WeakSet[JsonCall] = WeakSet()
         self.http2_requests: WeakSet[Http2Request] = WeakSet()
-        context.service.hold_logins(lambda: (call.caller for call in self.streams if not call.is_finished))
-        context.service.on_revoked(self._end_streams_of)
+        authenticator = context.service.authenticator
+        authenticator.holders.append(lambda: (call.caller for call in self.streams if not call.is_finished))
+        authenticator.on_revoked.append(self._end_streams_of)
 
     def create_protocol(self, *, probes_only: bool = False) -> asyncio.Protocol:
         """Return the protocol for a new connection."""

@@ -36,7 +36,7 @@ def handlers(context: Context) -> dict[str, Handler]:
             return
         # A member without a leader can be compared too.
         is_stale = not context.endpoint.has_leader
-        context.service.confirm_range(call.caller, b"", b"", confirmed, stale=is_stale, historical=True)
+        context.service.scans.confirm_range(call.caller, b"", b"", confirmed, stale=is_stale, historical=True)
 
     methods = {"Maintenance/Hash": hash_state, "Maintenance/HashKV": hash_keys}
     return {name: PythonHandler(name, handle) for name, handle in methods.items()}
@@ -57,7 +57,7 @@ class _HashJob:
         return self._reader.nbytes if self._reader else 0
 
     def _run(self, context: Context, revision: int) -> Steps[bytes | None]:
-        readers, ingress, header = context.service.ranges, context.endpoint.ingress, context.header()
+        readers, ingress, header = context.service.scans.ranges, context.endpoint.ingress, context.header()
         response = pb.HashKVResponse(header=header, compact_revision=ingress.table.compact_revision or -1)
         response.hash_revision = revision if revision > 0 else header.revision
         try:

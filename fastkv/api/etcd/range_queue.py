@@ -12,7 +12,7 @@ from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code
 from fastkv._core.limits import Limit, refusal
 from fastkv.kv.range_reads import Steps
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.slices import is_over
 
 log = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ class Job(Protocol):
 class RangeQueue:
     """The range reads in progress, and the large responses that clients have not received yet."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: NodeService) -> None:
         self._service = service
         self._limit_bytes = service.config.limits.etcd_range_bytes
         self._jobs: dict[Job, int] = {}
@@ -109,7 +109,7 @@ class RangeQueue:
         if span is None:
             self._ready.append(job)
         else:
-            self._service.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
+            self._service.scans.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
 
     def _wait_for_client(self, job: Job) -> None:
         """Resume a job once its client has read what was sent, or has gone. Fail its call if it stops reading."""

@@ -56,7 +56,7 @@ def serve_range(context: Context, call: Call, request: Any) -> None:
         elif not call.is_finished:
             context.range_queue.add(_RangeJob(context, call, request, end))
 
-    context.service.confirm_range(
+    context.service.scans.confirm_range(
         call.caller, key, end, confirmed, stale=request.serializable, historical=request.revision > 0
     )
 
@@ -151,7 +151,7 @@ class _RangeJob:
         return self.response_bytes + sorting_bytes + reader_bytes + self.call.unsent_bytes()
 
     def _run(self, context: Context, end: bytes) -> Steps[bytes | None]:
-        request, readers, ingress = self._request, context.service.ranges, context.endpoint.ingress
+        request, readers, ingress = self._request, context.service.scans.ranges, context.endpoint.ingress
         header = context.header()
         reader, more = None, False
         try:

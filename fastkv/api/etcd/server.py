@@ -47,7 +47,7 @@ from fastkv.errors import ConfigError
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import ANONYMOUS, Caller
 
 SERVICES = (
@@ -120,7 +120,7 @@ class EtcdServer:
     """etcd's API on one node. The constructor raises ConfigError if libnghttp2 is not installed."""
 
     def __init__(
-        self, service: Service, ingress: Ingress, outbox: Outbox, backups: BackupServer, encryption: NodeTls | None,
+        self, service: NodeService, ingress: Ingress, outbox: Outbox, backups: BackupServer, encryption: NodeTls | None,
         *, grpc_budget: ReceiveBudget, http_budget: ReceiveBudget,
     ) -> None:  # fmt: skip
         try:
@@ -158,8 +158,9 @@ class EtcdServer:
                 handler.has_key = method.path.endswith(("KV/Range", "KV/Put", "KV/DeleteRange"))
                 self.endpoint.handlers[method.path.encode()] = handler
         self.requests = EtcdRequestMetrics(self.endpoint.stats, self.endpoint.handlers)
-        service.on_revoked(self._end_streams_of)
-        service.hold_logins(lambda: (caller for each in self.connections for caller in each.held_callers()))
+        authenticator = service.authenticator
+        authenticator.on_revoked.append(self._end_streams_of)
+        authenticator.holders.append(lambda: (caller for each in self.connections for caller in each.held_callers()))
 
     async def start(self, host: str, port: int) -> None:
         """Start listening. Raise OSError if the port is in use."""

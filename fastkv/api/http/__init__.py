@@ -11,7 +11,7 @@ A request passes through these modules:
 * `params` parses keys, query parameters and conditions, `body_parser` bodies, and `txn_json` transactions;
 * `records` converts a record to JSON, and `responses` builds headers, JSON bodies and errors.
 
-No task or future is created per request. A handler passes a callback to the node (`fastkv.service.interface`). The
+No task or future is created per request. A handler passes a callback to the node (`fastkv.service.node_service`). The
 callback writes the response directly to the connection, or buffers it until all earlier responses have been sent.
 """
 

@@ -77,26 +77,26 @@ def root(context: Context, request: Request) -> None:
 def status(context: Context, request: Request) -> None:
     """Handle `GET /cluster/status`."""
     Params(request.query, ())
-    request.respond_json(200, context.service.cluster_status())
+    request.respond_json(200, context.service.reports.cluster_status())
 
 
 def overview(context: Context, request: Request) -> None:
     """Handle `GET /cluster/overview`: report each member's lag, round-trip time and load for the console."""
     Params(request.query, ())
-    request.respond_json(200, context.service.overview(), headers=NO_STORE)
+    request.respond_json(200, context.service.reports.overview(), headers=NO_STORE)
 
 
 def nodes(context: Context, request: Request) -> None:
     """Handle `GET /cluster/nodes`: return only the nodes of `/cluster/status`."""
     Params(request.query, ())
-    cluster = context.service.cluster_status()
+    cluster = context.service.reports.cluster_status()
     request.respond_json(200, {"cluster_size": cluster["cluster_size"], "nodes": cluster["nodes"]})
 
 
 def leader(context: Context, request: Request) -> None:
     """Handle `GET /cluster/leader`: return the leader's entry of `/cluster/status`."""
     Params(request.query, ())
-    for node in context.service.cluster_status()["nodes"].values():
+    for node in context.service.reports.cluster_status()["nodes"].values():
         if node["is_leader"]:
             request.respond_json(200, node)
             return
@@ -108,13 +108,13 @@ def log(context: Context, request: Request) -> None:
     params = Params(request.query, ("first", "limit"))
     first = params.integer("first", 0, low=0, high=MAX_REVISION)
     limit = params.integer("limit", LOG_ENTRIES, low=1, high=MAX_LOG_ENTRIES)
-    request.respond_json(200, context.service.log(first, limit))
+    request.respond_json(200, context.service.reports.log(first, limit))
 
 
 def health(context: Context, request: Request) -> None:
     """Handle `GET /health`: return the health report, with status 503 if a check fails."""
     Params(request.query, ())
-    report = context.service.health()
+    report = context.service.reports.health()
     if context.service.auth_required:       # probes do not authenticate, and a database may belong to one tenant
         report = {name: value for name, value in report.items() if name != "databases"}
     _respond_health(request, report, report)
@@ -123,7 +123,7 @@ def health(context: Context, request: Request) -> None:
 def readyz(context: Context, request: Request) -> None:
     """Handle `GET /readyz`, the readiness probe: respond with 503 and the failed checks if the node cannot serve."""
     Params(request.query, ())
-    report = context.service.health()
+    report = context.service.reports.health()
     _respond_health(request, report, {"status": report["status"], "checks": report["checks"]})
 
 
@@ -140,7 +140,7 @@ def livez(context: Context, request: Request) -> None:
 
 def metrics(context: Context, request: Request) -> None:
     """Handle `GET /metrics`: return metrics in the Prometheus text format."""
-    request.respond(200, context.service.metrics(), content_type=METRICS)
+    request.respond(200, context.service.reports.metrics(), content_type=METRICS)
 
 
 def _respond_health(request: Request, report: dict[str, Any], body: dict[str, Any]) -> None:

@@ -26,7 +26,7 @@ from fastkv.api.http.responses import (
 )
 from fastkv.api.memory_costs import REQUEST_BYTES, strings_bytes
 from fastkv.config import Limits
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import Caller
 from fastkv.service.request_metrics import RequestMetrics
 
@@ -48,7 +48,7 @@ T = TypeVar("T")
 class Context(NamedTuple):
     """The node's service and limits, passed to every handler."""
 
-    service: Service
+    service: NodeService
     limits: Limits
 
 

@@ -18,7 +18,7 @@ from fastkv.config import Limits, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import RequestMetrics
 from fastkv.service.slices import QueuedCalls
 
@@ -48,7 +48,7 @@ class HttpServer:
 
     def __init__(
         self,
-        service: Service,
+        service: NodeService,
         limits: Limits,
         *,
         tracing: RequestTracer | None = None,

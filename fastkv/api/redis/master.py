@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from fastkv.api.redis.discovery import redis_address, sentinel_address
 from fastkv.config import HostPort
 from fastkv.node import NodeStatus
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 
 REPORT_FIELD = "sentinel"
 CONFIRMATION_S = 0.25
@@ -112,7 +112,7 @@ class Topology(NamedTuple):
 class MasterTracker:
     """Follows the leader's choice of the master, and makes it while this node leads."""
 
-    def __init__(self, service: Service, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, service: NodeService, clock: Callable[[], float] = time.monotonic) -> None:
         self._service, self._clock = service, clock
         self.report = Report(Health.UNFIT, None, 0)
         self.on_report_changed: Callable[[], None] = lambda: None

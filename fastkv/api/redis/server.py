@@ -37,7 +37,7 @@ from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.rdb.target import parse_target
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER, REDIS_ROWS
 from fastkv.service.slices import SMALL_STEPS, pause
@@ -79,7 +79,7 @@ class RedisServer:
         self,
         config: NodeConfig,
         node: Node,
-        service: Service,
+        service: NodeService,
         *,
         encryption: NodeTls | None = None,
         backups: BackupServer | None = None,

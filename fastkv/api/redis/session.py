@@ -45,7 +45,7 @@ from fastkv.net.peer_address import format_address, is_local_client, network_of
 from fastkv.node.redis.pending_batch import BlockedCommand
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.command_request import CommandReply, CommandRequest
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.slices import run_in_slices
 from fastkv.wire.peer_requests import DeliverMessages, PeerReply, SubscriptionKind
@@ -160,7 +160,7 @@ class QueuedCommand(NamedTuple):
 class ClientRegistry:
     """All Redis sessions of a node, and their shared state."""
 
-    def __init__(self, service: Service, on_monitor_switched: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, service: NodeService, on_monitor_switched: Callable[[], None] = lambda: None) -> None:
         self.service = service
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()

@@ -9,7 +9,7 @@ from fastkv.api.redis.discovery import cluster_address, cluster_id, peer_address
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import HostPort
 from fastkv.node import NodeStatus
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 
 
 class ShardNode(NamedTuple):
@@ -37,7 +37,7 @@ class Shard(NamedTuple):
         return [node for node in self.nodes if node != self.primary]
 
 
-def _online_members(service: Service, status: NodeStatus) -> set[str]:
+def _online_members(service: NodeService, status: NodeStatus) -> set[str]:
     """Return the members that cluster clients should use, or none if this node is cut off.
 
     They need no leader. Clients ask during the election that follows a failure, and would

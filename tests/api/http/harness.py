@@ -57,7 +57,8 @@ class HttpApi:
 
     def spy(self, method: str) -> AbstractContextManager[mock.Mock]:
         """Record the calls of one of the service's methods."""
-        return mock.patch.object(self.service, method, wraps=getattr(self.service, method))
+        owner = self.service.scans if method == "scan" else self.service.encoded
+        return mock.patch.object(owner, method, wraps=getattr(owner, method))
 
     @contextmanager
     def in_flight(self, connection: socket.socket, data: bytes, writes: int = 1) -> Iterator[mock.Mock]:

@@ -366,7 +366,7 @@ def test_head_is_get_without_the_body(api: HttpApi) -> None:
 def test_an_exception_in_a_read_is_a_500_and_the_server_continues(
     api: HttpApi, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with mock.patch.object(api.service, "read", side_effect=ZeroDivisionError("boom")):
+    with mock.patch.object(api.service.encoded, "read", side_effect=ZeroDivisionError("boom")):
         answer = api.request("GET", "/kv/a")
     assert (answer.status, answer.json["code"]) == (500, "INTERNAL_ERROR")
     assert "boom" not in answer.json["error"]
@@ -379,7 +379,7 @@ def test_an_exception_in_a_write_is_never_reported_as_not_done(api: HttpApi) -> 
         deliver(Status.OK, 0, 2**70, b"")       # JSON has no such number
 
     for bug in (break_the_response, ZeroDivisionError("boom")):
-        with mock.patch.object(api.service, "write", side_effect=bug):
+        with mock.patch.object(api.service.encoded, "write", side_effect=bug):
             assert api.raw(put("/kv/a", b"v"), more=True) == b""
     assert api.request("PUT", "/kv/a", b"v").status == 201
 

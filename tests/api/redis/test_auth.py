@@ -123,8 +123,8 @@ def test_pubsub_reports_only_what_the_user_may_subscribe_to(served, conn):
 
 def test_exec_confirms_the_permissions_once_for_all_its_messages(served, monkeypatch):
     """A read round for each message could outlast the client's timeout, and the client would repeat the transaction."""
-    confirm, bob = Mock(wraps=served.service.confirm_permissions), served.login("bob")
-    monkeypatch.setattr(served.service, "confirm_permissions", confirm)
+    confirm, bob = Mock(wraps=served.service.encoded.confirm_permissions), served.login("bob")
+    monkeypatch.setattr(served.service.encoded, "confirm_permissions", confirm)
     bob.replies("multi", "publish web:news 1", "spublish web:news 2")
     assert (bob("exec"), confirm.call_count) == ([0, 0], 1)
     assert (bob("spublish web:news 3"), confirm.call_count) == (0, 2)
@@ -134,13 +134,13 @@ def test_exec_has_one_deadline_for_permissions_and_commit(serve, monkeypatch):
     """With a deadline for each step, redis-py could time out and resend the transaction."""
     served = serve(auth={"enabled": True}, limits={"request_timeout_ms": 2000 * int(PATIENCE_S)})
     bob, service = served.bob(write=["*"]), served.service
-    confirm, late_s = service.confirm_permissions, service.request_time() + 3 * PATIENCE_S
+    confirm, late_s = service.encoded.confirm_permissions, service.request_time() + 3 * PATIENCE_S
 
     def confirm_slowly(deliver: Callable[..., None]) -> None:
         monkeypatch.setattr(service, "request_time", lambda: late_s)
         confirm(deliver)
 
-    monkeypatch.setattr(service, "confirm_permissions", confirm_slowly)
+    monkeypatch.setattr(service.encoded, "confirm_permissions", confirm_slowly)
     with served.node.commits_held():
         assert bob.replies("multi", "set a 1", "spublish news 1", "exec")[-1] == "UNCERTAIN"
     assert bob("flushdb") == OK, "the next command has its own deadline"
@@ -159,14 +159,14 @@ def test_a_certificate_is_retried_until_the_users_are_loaded(monkeypatch, tmp_pa
 def test_a_lagging_node_catches_up_before_it_refuses(served, conn, monkeypatch):
     authenticator = served.service.authenticator
     current, authenticator.access = authenticator.access, known_users()
-    monkeypatch.setattr(served.service, "confirm", lambda deliver: deliver(Status.TIMEOUT, 0, 0, b""))
+    monkeypatch.setattr(served.service.encoded, "confirm", lambda deliver: deliver(Status.TIMEOUT, 0, 0, b""))
     assert str(conn("auth t1.s3cret")).startswith("LOADING")
 
     def catch_up(deliver: Callable[..., None]) -> None:
         authenticator.access = current
         deliver(Status.OK, 0, 0, b"")
 
-    monkeypatch.setattr(served.service, "confirm", catch_up)
+    monkeypatch.setattr(served.service.encoded, "confirm", catch_up)
     assert conn("auth t1.s3cret") == b"OK"
 
 
@@ -184,9 +184,9 @@ def test_publish_checks_the_links_after_the_permissions(served, conn, monkeypatc
     """One read round releases many publishers together, and the first of them may congest the links."""
     conn("auth t1.s3cret")
     service, steps = served.service, Mock()
-    steps.confirm_permissions.side_effect = service.confirm_permissions
+    steps.confirm_permissions.side_effect = service.encoded.confirm_permissions
     steps.should_delay_publish.return_value = False
-    for name in ("confirm_permissions", "should_delay_publish"):
-        monkeypatch.setattr(service, name, getattr(steps, name))
+    monkeypatch.setattr(service.encoded, "confirm_permissions", steps.confirm_permissions)
+    monkeypatch.setattr(service, "should_delay_publish", steps.should_delay_publish)
     assert conn("spublish web:news 1") == 0
     assert [name for name, *_ in steps.mock_calls] == ["confirm_permissions", "should_delay_publish"]

@@ -21,7 +21,7 @@ def served(share):
 
 def before_commit(served: Served, monkeypatch: pytest.MonkeyPatch, *writes: tuple[int, bytes, bytes]) -> None:
     """Put these writes into the log just before the next transaction."""
-    write = served.service.write
+    write = served.service.encoded.write
 
     def overtaken(*arguments, **options):
         monkeypatch.undo()
@@ -29,7 +29,7 @@ def before_commit(served: Served, monkeypatch: pytest.MonkeyPatch, *writes: tupl
             write(UNRESTRICTED, *each, lambda *reply: None)
         write(*arguments, **options)
 
-    monkeypatch.setattr(served.service, "write", overtaken)
+    monkeypatch.setattr(served.service.encoded, "write", overtaken)
 
 
 def create_and_delete(key: bytes) -> list[tuple[int, bytes, bytes]]:

@@ -48,7 +48,7 @@ def test_a_read_waits_until_an_expired_key_is_deleted(served, conn):
     def read() -> None:
         served.node.pass_time(100)
         for place, key in enumerate((b"a", b"b", b"c", b"b")):
-            served.service.read(UNRESTRICTED, key, 0, lambda status, *_, place=place: told.append((place, status)))
+            served.service.encoded.read(UNRESTRICTED, key, 0, lambda status, *_, at=place: told.append((at, status)))
 
     served.node.call(read)
     served.node.until(lambda: len(told) == 4)
@@ -61,7 +61,8 @@ def test_another_api_restarts_an_expired_counter(served, conn):
 
     def increment() -> None:
         served.node.pass_time(100)
-        served.service.write(UNRESTRICTED, Opcode.INCR, b"n", (1).to_bytes(8, "little"), lambda *_: done.set_result(0))
+        one = (1).to_bytes(8, "little")
+        served.service.encoded.write(UNRESTRICTED, Opcode.INCR, b"n", one, lambda *_: done.set_result(0))
 
     served.node.call(increment), done.result(PATIENCE_S)
     assert conn.replies("GET n", "TTL n") == [b"1", -1]

@@ -9,18 +9,19 @@ import pytest
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv.config import NodeConfig
 from fastkv.kv import disk_reads
-from fastkv.service.node_service import NodeService
+from fastkv.service.encoded import EncodedService
 from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.scans import ScanService
 from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
 from tests.core.transactions import within
 from tests.node.conftest import Answer, Bench
 from tests.reference.txn_codec import get, scan
 
 
-def of_service(bench: Bench, ask: Callable[..., None], wanted: object) -> list[Answer]:
+def scan_page(bench: Bench) -> list[Answer]:
     answers: list[Answer] = []
-    service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
-    ask(service, UNRESTRICTED, wanted, lambda *answer: answers.append(answer))
+    scans = ScanService(NodeConfig(), bench.node, EncodedService(bench.node, lambda: False), None, lambda: 0)
+    scans.scan(UNRESTRICTED, encode_scan_request(ScanRequest(start=b"cold")), lambda *answer: answers.append(answer))
     return answers
 
 
@@ -29,14 +30,14 @@ READS: dict[str, Callable[[Bench], list[Answer]]] = {
     "past": lambda bench: bench.ask(Opcode.GET, encode_get_as_of(b"cold", 1)),
     "key of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [get(b"cold")]).body),
     "range of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [scan(b"cold")]).body),
-    "listing": lambda bench: of_service(bench, NodeService.scan, encode_scan_request(ScanRequest(start=b"cold"))),
+    "listing": scan_page,
 }
 
 
 @pytest.fixture
 def bench() -> Bench:
     """A single node whose key `cold` is on the disk alone."""
-    made = Bench(("node-1",), protocol_version=3)
+    made = Bench(("node-1",))
     made.lead()
     made.put(b"cold", b"from the disk")
     made.node.pump()

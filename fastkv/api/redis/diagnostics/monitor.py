@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from fastkv.service.diagnostics.fields import Json
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.principal import Caller
 
 PERMISSION = "log"
@@ -44,7 +44,7 @@ class _Buffer:
 class Monitor:
     """Records this node's commands, and serves its viewers. `on_switched` is called when `is_recording` changes."""
 
-    def __init__(self, service: Service, on_switched: Callable[[], None]) -> None:
+    def __init__(self, service: NodeService, on_switched: Callable[[], None]) -> None:
         self._service, self._on_switched = service, on_switched
         self.viewers: set[Viewer] = set()
         self._buffers: dict[str, _Buffer] = {}

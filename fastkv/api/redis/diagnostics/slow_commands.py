@@ -6,7 +6,7 @@ from fastkv._core.redis.activity import SLOW_ARGUMENT_BYTES
 from fastkv.codec import escape_bytes
 from fastkv.service.diagnostics import latency
 from fastkv.service.diagnostics.slow_log import SlowClient
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 
 PUBLIC_WORDS = {b"auth": 1, b"hello": 2, b"acl": 2, b"config": 2, b"sentinel": 2, b"debug": 1}
 """The commands whose later arguments may be passwords."""
@@ -21,7 +21,7 @@ def redact(arguments: list[bytes]) -> list[bytes]:
     return arguments[:count] + [b"(redacted)"] * (len(arguments) - count)
 
 
-def log_slow_command(service: Service, label: bytes, db: int, words: list[bytes], took_us: int) -> None:
+def log_slow_command(service: NodeService, label: bytes, db: int, words: list[bytes], took_us: int) -> None:
     """Record an abbreviated command. `label` is `Session.label`, and may be empty."""
     details: dict[str, object] = {"db": db}
     if words[0].lower() in (b"evalsha", b"evalsha_ro") and (source := service.commands.scripts.source(words[1])):

@@ -15,7 +15,7 @@ from fastkv._core.redis.footprint import DbKey, Footprint
 from fastkv.api.redis.messaging.tracker import Client, Tracker, TrackingMode
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.service.diagnostics.live_settings import TRACKED_KEYS
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 
 CHECK_INTERVAL_S = 0.1
 MEMORY_SHARE = 32
@@ -31,7 +31,7 @@ Table = OrderedDict[bytes, dict[int, int]]
 class Invalidations:
     """The tracked keys of one node. As in Redis, a key's name stands for it in all databases."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: NodeService) -> None:
         self._service = service
         self.trackers: dict[int, Tracker] = {}
         """By the ID of the session."""

@@ -11,7 +11,7 @@ from functools import partial
 
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
-from fastkv.service.interface import Service
+from fastkv.service.node_service import NodeService
 from fastkv.service.results import Failure
 
 WAIT_S = 1.0
@@ -22,7 +22,7 @@ RETRY_S = 0.05
 class ScriptMessages:
     """Passes the messages of applied entries to this node's subscribers."""
 
-    def __init__(self, service: Service, channels: PubSubRegistry, counts: SubscriberCounts) -> None:
+    def __init__(self, service: NodeService, channels: PubSubRegistry, counts: SubscriberCounts) -> None:
         self._service, self._channels = service, channels
         self._started = False
         self._caught_up = asyncio.Event()

@@ -117,7 +117,7 @@ def test_a_flush_in_batches_outlives_its_scan(served, conn, monkeypatch):
     store(conn, list("abcdefghij"))
     monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
     monkeypatch.setattr(databases, "_delete_atomically", delete_slowly)
-    monkeypatch.setattr("fastkv.service.node_service.remaining_scan", lambda *_: None)      # the history has moved on
+    monkeypatch.setattr("fastkv.service.scans.remaining_scan", lambda *_: None)      # the history has moved on
     served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
     assert conn("dbsize") == 0
 

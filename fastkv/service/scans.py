@@ -1,0 +1,170 @@
+"""Reads of ranges: the pages of a scan, on whichever node has its view, and the wait before an etcd range."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from fastkv._core.codes import Consistency, Status
+from fastkv._core.frontend.denials import range_denied
+from fastkv._core.frontend.replies import status_message
+from fastkv._core.operations import KeyAccess
+from fastkv._core.state.store.store_lookup import WouldBlock
+from fastkv._core.state.views.range_view import RangeView
+from fastkv.config import NodeConfig
+from fastkv.errors import Compacted, CursorExpired, FutureRevision
+from fastkv.net.tls import NodeTls
+from fastkv.node import Node
+from fastkv.service.encoded import Deliver, EncodedService, may_read
+from fastkv.service.principal import Caller
+from fastkv.service.results import Failure
+from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
+from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
+
+EXPIRY_POLL_S = 0.002
+"""How often a range read checks whether the expired keys that it waits for have been deleted."""
+
+
+class ScanService:
+    """Authorizes and serves the reads of ranges. `request_time` is the clock for timeouts, in seconds."""
+
+    def __init__(
+        self, config: NodeConfig, node: Node, encoded: EncodedService, encryption: NodeTls | None,
+        request_time: Callable[[], float],
+    ) -> None:  # fmt: skip
+        self._config, self._node, self._encoded, self._request_time = config, node, encoded, request_time
+        self.forwarder = ScanForwarder(config.cluster.name, encryption)
+        self.ranges = self._node.machine.ranges
+        """Readers of this node's state, for a read that `confirm_range` has allowed."""
+
+    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
+        """Read one page of a range. `body` is a SCAN request body, and the payload of OK is a SCAN response body.
+
+        The errors are those of a read, and CURSOR_EXPIRED if the cursor's view has been released.
+        """
+        if self._encoded.reject_invalid_db(db, deliver):
+            return
+        try:
+            request = decode_scan_request(body)
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, 0, 0, str(error).encode())
+            return
+
+        if not may_read(caller, request.start, request.end, db):
+            text = range_denied(caller, KeyAccess.READS, request.start, request.end, db=db)
+            deliver(Status.PERMISSION_DENIED, 0, 0, text)
+            return
+        if request.cursor:
+            try:
+                owner, cursor = split_cursor(request.cursor)
+            except CursorExpired as error:
+                deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
+                return
+            deliver = self._resuming_if_expired(request, db, cursor, deliver)
+            if owner != self._config.node_id:
+                self._forward_scan(owner, body, db, deliver)
+                return
+            request = replace(request, cursor=cursor)
+
+        confirmed = bool(request.cursor) or request.consistency == Consistency.STALE_READ
+        if confirmed and not self._node.ingress.refuse_reads:
+            self._serve_scan(request, db, deliver)      # a cursor's view was confirmed when it was opened
+        else:
+            self._encoded.after_read_index(lambda: self._serve_scan(request, db, deliver), deliver)
+
+    def _resuming_if_expired(self, request: ScanRequest, db: int, cursor: bytes, deliver: Deliver) -> Deliver:
+        """Wrap `deliver`: if the cursor's view is gone, read the page from this node's history of the same revision."""
+
+        def first(status: int, flags: int, revision: int, payload: bytes) -> None:
+            def second(second_status: int, *result: Any) -> None:
+                if second_status in (Status.COMPACTED, Status.FUTURE_REVISION):
+                    deliver(status, flags, revision, payload)
+                else:
+                    deliver(second_status, *result)
+
+            rest = remaining_scan(request, cursor) if status == Status.CURSOR_EXPIRED else None
+            if rest is None:
+                deliver(status, flags, revision, payload)
+            else:
+                self._encoded.after_read_index(lambda: self._serve_scan(rest, db, second), deliver)
+
+        return first
+
+    def _forward_scan(self, owner: str, body: bytes, db: int, deliver: Deliver) -> None:
+        member = self._node.member(owner)
+        if member is None or not member.raft:
+            deliver(Status.CURSOR_EXPIRED, 0, 0, b"the cursor's node is not in this cluster; restart the scan")
+            return
+        self.forwarder.fetch(owner, member.raft, body, db, deliver)
+
+    def _serve_scan(
+        self, request: ScanRequest, db: int, deliver: Deliver, *, blocking: bool = False, past: RangeView | None = None
+    ) -> None:
+        limits = self._config.limits
+        try:
+            page = self._node.machine.scanner.scan(
+                request,
+                max_items=limits.scan_page_items,
+                max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
+                blocking=blocking,
+                db=db,
+                past=past,
+            )
+        except WouldBlock as error:
+            wanted = error.args[0]
+            blocking, past = (False, wanted) if isinstance(wanted, RangeView) else (True, past)
+            self.ranges.fetch(
+                wanted,
+                lambda: self._serve_scan(request, db, deliver, blocking=blocking, past=past),
+                lambda status: deliver(status, 0, 0, status_message(status)),
+            )
+        except CursorExpired as error:
+            deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
+        except Compacted as error:
+            deliver(Status.COMPACTED, 0, error.revision, b"")
+        except FutureRevision as error:
+            deliver(Status.FUTURE_REVISION, 0, error.revision, b"")
+        else:
+            cursor = tag_cursor(self._config.node_id, page.cursor)
+            deliver(Status.OK, 0, 0, encode_scan_page(page.revision, page.count, cursor, page.items))
+
+    def confirm_range(
+        self,
+        caller: Caller,
+        start: bytes,
+        end: bytes,
+        done: Callable[[Failure | None], None],
+        *,
+        stale: bool,
+        historical: bool,
+    ) -> None:
+        """Deliver None once the caller may read [start, end) of database 0. The errors are those of a read.
+
+        Unless `stale`, this node has then applied all previously acknowledged writes and, unless `historical`, the
+        deletion of keys whose TTL had expired.
+        """
+        ingress, leases = self._node.ingress, self._node.leases
+        began_ms = self._node.time.expiry_ms
+        deadline = self._request_time() + self._config.limits.request_timeout_ms / 1000
+
+        def confirmed() -> None:
+            if not may_read(caller, start, end, 0):     # permissions may have changed
+                done(Failure(Status.PERMISSION_DENIED))
+            elif (
+                historical or not leases.expiring_key_count or ingress.refuse_writes
+                or leases.earliest_ms is None or leases.earliest_ms > began_ms
+            ):  # fmt: skip
+                done(None)
+            elif self._request_time() < deadline:       # the log is about to delete an expired key
+                asyncio.get_running_loop().call_later(EXPIRY_POLL_S, confirmed)
+            else:
+                done(Failure(Status.TIMEOUT))
+
+        if not may_read(caller, start, end, 0):
+            done(Failure(Status.PERMISSION_DENIED))
+        elif stale and not ingress.refuse_reads:
+            done(None)
+        else:
+            self._encoded.after_read_index(confirmed, lambda status, _, __, text: done(Failure(status, text)))

@@ -1,0 +1,192 @@
+"""What a node reports about itself and its cluster: the bodies of the status, health and log requests."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from fastkv.config import NodeConfig
+from fastkv.net.tls import NodeTls
+from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
+from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
+from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
+from fastkv.service.maintenance import describe_quotas, quota_problems
+from fastkv.storage.archive import LogArchive
+from fastkv.version import __version__
+from fastkv.wire.members import ClusterStatus, NodeInfo
+
+ROLE_NAMES = {
+    FOLLOWER: "Follower",
+    PRE_CANDIDATE: "Candidate",
+    CANDIDATE: "Candidate",
+    LEADER: "Leader",
+    LEARNER: "Learner",
+}
+"""The display names of the Raft roles."""
+
+
+@dataclass(frozen=True)
+class StatusSources:
+    """What the server knows and the node does not."""
+
+    metrics: Callable[[], bytes] = bytes
+    """Returns all metrics in the Prometheus text format 0.0.4."""
+    overview: Callable[[], dict[str, Any]] = dict
+    missing_peers: Callable[[], Addresses] = dict
+    tls_problems: Callable[[], dict[str, str]] = dict
+    archive: LogArchive | None = None
+
+
+class StatusReports:
+    """Builds the reports from the node's status. They check no permission."""
+
+    def __init__(
+        self, config: NodeConfig, node: Node, sources: StatusSources, encryption: NodeTls | None,
+        client_problems: Callable[[], list[str]],
+    ) -> None:  # fmt: skip
+        self._config, self._node, self._sources, self._encryption = config, node, sources, encryption
+        self._client_problems = client_problems
+        self.metrics = sources.metrics
+
+    def leader(self) -> tuple[str, str]:
+        """Return the leader's ID and binary protocol address, or two empty strings if no leader is known."""
+        leader = self._node.leader
+        member = self._node.member(leader) if leader else None
+        return (leader, member.raft) if member is not None else ("", "")
+
+    def cluster_status(self) -> ClusterStatus:
+        """Return the body of GET /cluster/status. Each peer's state is what that peer last reported."""
+        node = self._node.status()
+        described: dict[str, NodeInfo] = {}
+        for member in node.membership.members:
+            node_id = member.node_id
+            status: PeerStatus | None = None
+            release, protocol = __version__, node.newest_version
+            if node_id == self._config.node_id:
+                role, term = ROLE_NAMES[node.role], node.term
+            else:
+                status = node.peers.get(node_id)
+                role, term = (ROLE_NAMES[status.role], status.term) if status else ("Unknown", 0)
+                release, protocol = (status.release, status.protocol) if status else ("", 0)
+            described[node_id] = {
+                "id": node_id,
+                "address": member.raft,
+                "is_leader": role == "Leader",
+                "state": role,
+                "term": term,
+                "release": release or None,
+                "protocol_version": protocol or None,
+            }
+        return {
+            "cluster_size": len(described),
+            "is_leader": node.role == LEADER,
+            "local_node_id": self._config.node_id,
+            "protocol_version": node.cluster_version,
+            "nodes": described,
+            "timestamp": int(time.time()),
+        }
+
+    def status_with_leader(self) -> dict[str, Any]:
+        """Return the STATUS response: the cluster status, the leader's address, and this node's health."""
+        leader, address = self.leader()
+        return {
+            **self.cluster_status(),
+            "leader": {"id": leader, "address": address} if leader else None,
+            "health": self.health(),
+            "time_lag_ms": self._node.time.recorded_lag_ms,
+        }
+
+    def health(self) -> dict[str, Any]:
+        """Return the body of GET /health."""
+        node = self._node.status()
+        checks = node.checks
+        return {
+            "status": "ok" if all(checks.values()) else "unavailable",
+            "checks": checks,
+            "node": self._config.node_id,
+            "release": __version__,
+            "leader": node.leader or None,
+            "term": node.term,
+            "commit_index": node.commit_index,
+            "applied_index": node.applied_index,
+            "state_hash": f"{node.state_hash:016x}",    # a string, because JSON numbers cannot hold 64 bits
+            "revision": node.revision,
+            "keys": node.keys,
+            "databases": {str(db): count for db, count in node.databases.items()},
+            "database_limit": node.database_limit,
+            "log_bytes": node.log_bytes,
+            "engine": self._config.storage.engine,
+            "refuses_writes": node.refuses_writes or bool(node.disk_problem or node.full_scopes),
+            "problems": [text for text in self._problems(node) if text],
+            "one_way_links": list(node.one_way_links),
+            "snapshot": node.fetch_progress,
+            **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),
+        }
+
+    def _problems(self, node: NodeStatus) -> list[str]:
+        archive = self._sources.archive.problem if self._sources.archive is not None else ""
+        storage_problems = [node.disk_problem, node.fetch_problem, archive, node.store_away]
+        storage_problems += [*quota_problems(node), _inaccessible_databases(node)]
+        tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
+        peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
+        peer_problems += [*node.one_way_links.values(), node.readiness.problem]
+        return [node.alarm, *peer_problems, *storage_problems, *self._client_problems()]
+
+    def tls_failures(self) -> list[str]:
+        """Describe what is wrong with this node's certificate, and each link that TLS prevents."""
+        return [*(self._encryption.errors if self._encryption else ()), *self._sources.tls_problems().values()]
+
+    def _unreachable_peers(self, node: NodeStatus) -> list[str]:
+        """Describe the unreachable peers and the addresses tried, if there is no leader."""
+        if node.leader:
+            return []
+        return [
+            f"no leader, and {node_id} is unreachable at {' or '.join(addresses) or 'any address'}"
+            for node_id, addresses in self._sources.missing_peers().items()
+            if node_id not in self._sources.tls_problems()
+        ]
+
+    def log(self, first: int, limit: int) -> dict[str, Any]:
+        """Return at most `limit` entries of this node's log from index `first`, or the newest if `first` is 0.
+
+        The result has the log's `first_index`, `last_index`, `durable_index`, `commit_index` and `applied_index`, the
+        node's `term`, and human-readable `entries` (see `fastkv.node.replication.log_inspect`). Large entries shorten
+        the page.
+        """
+        node = self._node.status()
+        first = page_start_index(first, limit, node.base_index, node.last_index)
+        return {
+            "node": self._config.node_id,
+            "term": node.term,
+            "first_index": node.base_index + 1,
+            "last_index": node.last_index,
+            "durable_index": node.durable_index,
+            "commit_index": node.commit_index,
+            "applied_index": node.applied_index,
+            "entries": describe_entries(self._node.entries(first, PAGE_BYTES, limit)),
+        }
+
+    def overview(self) -> dict[str, Any]:
+        """Return the body of GET /cluster/overview; see `server.overview`."""
+        console = self._config.console
+        return {
+            "cluster": self._config.cluster.name,
+            "version": __version__,
+            "console_writes": console.enabled and console.writes,
+            "health": self.health(),
+            "space": describe_quotas(self._node.status()),
+            **self._sources.overview(),
+        }
+
+
+def _inaccessible_databases(node: NodeStatus) -> str:
+    """Describe the problem if a database beyond this node's limit has keys."""
+    last = max(node.databases, default=0)
+    if last < node.database_limit:
+        return ""
+    return (
+        f"database {last} has keys, but limits.databases is {node.database_limit}, so clients of this node cannot "
+        f"access them; set it to at least {last + 1}"
+    )
