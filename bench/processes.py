@@ -8,9 +8,13 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
-from types import TracebackType
 from typing import NoReturn, Self, TypeVar
+
+from fastkv.chaos.cluster import Cluster
+from fastkv.chaos.node import Node
+from fastkv.chaos.polling import eventually
 
 Found = TypeVar("Found")
 
@@ -24,22 +28,33 @@ class Servers:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._started: dict[str, subprocess.Popen[bytes]] = {}
+        self._nodes: list[Node] = []
+        self._clusters = ExitStack()
+
+    @property
+    def _processes(self) -> dict[str, subprocess.Popen[bytes]]:
+        return self._started | {node.node_id: node.process for node in self._nodes if node.process}
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, _exit_on_signal)     # stop the servers on SIGTERM, as on Ctrl-C
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self.stop()
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if isinstance(error, Exception):        # the log files are about to be deleted
+            error.add_note("\n".join(f"--- {name}\n{self.output(name)[-1500:]}" for name in self._processes))
+        with self._clusters:
+            self.stop()
+
+    def adopt(self, cluster: Cluster) -> None:
+        """Measure and stop the nodes of a cluster in the same directory, too."""
+        self._nodes += self._clusters.enter_context(cluster)
 
     def start(self, name: str, command: Sequence[str], environ: Mapping[str, str] | None = None) -> None:
         """Start a server, with its output redirected to a log file in the run's directory."""
         with self._log(name).open("ab") as log:
-            self._processes[name] = subprocess.Popen(
+            self._started[name] = subprocess.Popen(
                 command,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -61,32 +76,21 @@ class Servers:
         """The process ID of each server."""
         return {name: process.pid for name, process in self._processes.items()}
 
-    def terminate(self, name: str) -> int:
-        """Send SIGTERM to a server and return its exit status."""
-        process = self._processes.pop(name)
-        process.terminate()
-        return process.wait(STOP_TIMEOUT_S)
-
     def kill(self, name: str) -> None:
         """Send SIGKILL to a server and wait for it to exit."""
-        process = self._processes.pop(name)
+        process = self._started.pop(name)
         process.kill()
         process.wait()
 
-    def until(self, ready: Callable[[], Found], timeout_s: float = 60.0, every_s: float = POLL_S) -> Found:
-        """Poll until `ready()` returns a true value, and return that value.
+    def until(self, ready: Callable[[], Found | None], within_s: float = 60.0, every_s: float = POLL_S) -> Found:
+        """Poll like `eventually`, but raise ChildProcessError as soon as a server exits."""
 
-        Raises TimeoutError, including the logs, on timeout or if a server exits.
-        """
-        deadline = time.monotonic() + timeout_s
-        while not (found := ready()):
-            ended = [name for name, process in self._processes.items() if process.poll() is not None]
-            if ended or time.monotonic() > deadline:
-                logs = "\n".join(f"--- {name}\n{self.output(name)[-1500:]}" for name in self._processes)
-                problem = f"{', '.join(ended)} exited" if ended else f"timed out after {timeout_s:g} s"
-                raise TimeoutError(f"servers not ready: {problem}\n{logs}")
-            time.sleep(every_s)
-        return found
+        def probe() -> Found | None:
+            if ended := [name for name, process in self._processes.items() if process.poll() is not None]:
+                raise ChildProcessError(f"{', '.join(ended)} exited")
+            return ready()
+
+        return eventually(probe, within_s=within_s, every_s=every_s, what="the servers")
 
     def cpu_seconds(self) -> dict[str, float]:
         """Return each process's user and system time so far."""
@@ -107,7 +111,7 @@ class Servers:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
-        self._processes.clear()
+        self._started.clear()
 
 
 def _exit_on_signal(number: int, frame: object) -> NoReturn:

@@ -70,16 +70,16 @@ def serving(options: argparse.Namespace) -> Iterator[dict[str, Database]]:
     ):
         valkey = Redis(options.valkey)
         valkey.start(Path(directory), servers)
-        leader = nodes.wait_for_leader()
-        follower = next(name for name in nodes.names if name != leader)
+        leader = nodes.leader()
+        follower = nodes.followers()[0]
         with (
-            Database(nodes.raft_ports[leader], 1, VALUE_BYTES) as on_leader,
-            Database(nodes.raft_ports[follower], 2, VALUE_BYTES) as on_follower,
+            Database(leader.raft_port, 1, VALUE_BYTES) as on_leader,
+            Database(follower.raft_port, 2, VALUE_BYTES) as on_follower,
             Database(valkey.port, 0, VALUE_BYTES) as reference,
         ):
             reference.client.config_set("appendonly", "no")     # its buffer would blur `used_memory`
             yield {"fastkv, leader": on_leader, "fastkv, follower": on_follower, REFERENCE: reference}
-        if nodes.wait_for_leader() != leader:
+        if nodes.leader() != leader:
             raise BenchmarkError("the leader changed during the measurement")
 
 

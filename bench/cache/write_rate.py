@@ -30,10 +30,10 @@ Rounds = dict[int, dict[str, list[Round]]]
 
 
 def measure(options: argparse.Namespace) -> Rounds:
-    """Let two databases of one cluster take turns. Raises TimeoutError if one stays above its quota."""
+    """Let two databases of one cluster take turns. Raises WaitTimeoutError if one stays above its quota."""
     rounds: Rounds = {depth: {"below": [], "at": []} for depth in (1, PIPELINE)}
     with running("cache-writes", options.data_dir) as nodes:
-        port = nodes.raft_ports[nodes.wait_for_leader()]
+        port = nodes.leader().raft_port
         with Database(port, 1, VALUE_BYTES) as below, Database(port, 2, VALUE_BYTES) as at:
             for database in (below, at):
                 database.write(range(options.keys))

@@ -52,7 +52,7 @@ def measure(file: Path, options: argparse.Namespace) -> Generator[Round]:
     """Run all rounds on one cluster. The backup of the last round is kept."""
     with running("backed-up", options.data_dir, settings=RELAXED_TIMEOUTS) as nodes:
         nodes.fill(options.keys, options.value_bytes, connections=8, depth=32)
-        settling = WriteLoad(nodes.leader_address())
+        settling = WriteLoad(nodes.leader().endpoint)
         time.sleep(options.settle_seconds)
         settling.stop()
         for _ in range(options.rounds):
@@ -71,11 +71,11 @@ def restore(file: Path) -> float:
 
 def one_round(nodes: Nodes, file: Path, quiet_s: float) -> Round:
     """Measure writes before and during a backup."""
-    leader = nodes.wait_for_leader()
-    quiet = WriteLoad(nodes.address(leader))
+    leader = nodes.leader()
+    quiet = WriteLoad(leader.endpoint)
     time.sleep(quiet_s)
     before = quiet.stop()
-    busy = WriteLoad(nodes.address(leader))
+    busy = WriteLoad(leader.endpoint)
     began = time.monotonic()
     saved = fastkv("snapshot", "save", str(file), "--endpoints", nodes.endpoints)
     seconds = time.monotonic() - began

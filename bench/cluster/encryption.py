@@ -88,7 +88,7 @@ def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:
 
 def _speed(nodes: Nodes, operation: str, seconds: float, client_options: Mapping[str, Any]) -> float:
     result = runner.run(
-        nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=64, depth=16,
+        nodes.leader().endpoint, Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=64, depth=16,
         count=runner.UNLIMITED_COUNT, max_seconds=seconds, **client_options,
     )  # fmt: skip
     return float(result["throughput"])

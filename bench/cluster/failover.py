@@ -63,14 +63,14 @@ async def measure_all(nodes: Nodes, options: argparse.Namespace) -> list[Round]:
 async def measure(nodes: Nodes, writers: Writers) -> Round:
     """Kill and restart the leader."""
     loop = asyncio.get_running_loop()
-    leader = await loop.run_in_executor(None, nodes.wait_for_leader)
+    leader = await loop.run_in_executor(None, nodes.leader)
     await asyncio.sleep(SETTLE_S)
     quiet_gap_ms = writers.longest_gap_ms()
-    nodes.servers.kill(leader)
+    leader.kill()
     await asyncio.sleep(SETTLE_S)
     gap_ms = writers.longest_gap_ms()
-    nodes.start_one(leader)
-    await loop.run_in_executor(None, nodes.wait_for_leader)
+    leader.start()
+    await loop.run_in_executor(None, nodes.leader)
     await writers.stop()
     return Round(writers.acknowledged, len(writers.failures), quiet_gap_ms, gap_ms)
 

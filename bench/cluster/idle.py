@@ -43,7 +43,7 @@ def measure_all(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, f
     """Yield the name and the result of `measure` for each cluster."""
     for count in (3, 1):
         with running("idle", parent, count=count) as nodes:
-            yield f"{count} nodes", measure(nodes.servers, nodes.wait_for_leader(), seconds)
+            yield f"{count} nodes", measure(nodes.servers, nodes.leader().node_id, seconds)
     with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
         ports = free_ports(2)
         for number, port in enumerate(ports, 1):

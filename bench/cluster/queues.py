@@ -38,7 +38,7 @@ def serving(system: str, directory: Path, valkey: str) -> Iterator[int]:
     """Start a system, and yield its port for Redis clients."""
     if system == "fastkv":
         with running("queues", directory) as nodes:
-            yield nodes.raft_ports[nodes.wait_for_leader()]
+            yield nodes.leader().raft_port
     else:
         with Servers(directory) as servers:
             redis = Redis(valkey)

@@ -66,7 +66,7 @@ def serving(system: str, options: argparse.Namespace) -> Iterator[Target]:
         checkout = options.earlier.resolve() if system == "earlier" else CHECKOUT
         with (
             running("commands", options.data_dir, checkout=checkout) as nodes,
-            Target(nodes.raft_ports[name := nodes.wait_for_leader()], options.keys, nodes.servers.pids[name]) as target,
+            Target((leader := nodes.leader()).raft_port, options.keys, nodes.servers.pids[leader.node_id]) as target,
         ):
             yield target
             if nodes.leader_changes() > 1:

@@ -96,24 +96,13 @@ def filled_redis(program: str, options: argparse.Namespace) -> Iterator[tuple[re
 def measure(way: str, url: str, file: Path, options: argparse.Namespace) -> dict[str, Result]:
     """Import into a new cluster, and check the number of keys."""
     arguments = {"replica": [url, "--cutover"], "file": [str(file)], "scan": [url]}[way]
-    with running("import", options.data_dir) as nodes, redis.Redis.from_url(f"redis://{nodes.leader_address()}") as kv:
-        nodes.servers.until(lambda: stores_collections(kv))
+    with running("import", options.data_dir) as nodes, redis.Redis("127.0.0.1", nodes.leader().raft_port) as kv:
         found = {way: run_import(nodes, options.keys, *arguments)}
         if (stored := kv.dbsize() - (way == "replica")) != options.keys:       # a follower keeps its state in a key
             raise RuntimeError(f"{way}: fastkv has {stored:,} keys instead of {options.keys:,}")
         if way == "scan":
             found["again"] = run_import(nodes, options.keys, url, "--delete")
     return found
-
-
-def stores_collections(kv: redis.Redis) -> bool:
-    """Return whether a new cluster has reached the protocol version of collections."""
-    try:
-        return bool(kv.sadd("probe", "") and kv.delete("probe"))
-    except redis.ResponseError as error:
-        if "upgraded" not in str(error):
-            raise
-        return False
 
 
 def run_import(nodes: Nodes, keys: int, *arguments: str) -> Result:
@@ -123,7 +112,7 @@ def run_import(nodes: Nodes, keys: int, *arguments: str) -> Result:
         times = os.times()      # only children that have exited count
         return time.monotonic(), times.children_user + times.children_system, sum(nodes.servers.cpu_seconds().values())
 
-    command = [sys.executable, "-m", "fastkv", "import", *arguments, "--endpoints", nodes.leader_address()]
+    command = [sys.executable, "-m", "fastkv", "import", *arguments, "--endpoints", nodes.leader().endpoint]
     before = clocks()
     done = subprocess.run([*command, "--json", "--timeout=60"], cwd=CHECKOUT, capture_output=True, text=True)
     seconds, import_s, nodes_s = (now - then for now, then in zip(clocks(), before, strict=True))

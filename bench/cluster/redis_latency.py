@@ -61,7 +61,7 @@ def main() -> int:
         ThreadPoolExecutor(2 * options.clients) as pool,
     ):  # fmt: skip
         times: dict[str, list[float]] = results.setdefault("times", {})
-        client = partial(write, nodes.leader_address(), options)
+        client = partial(write, nodes.leader().endpoint, options)
         for mix in MIXES * options.rounds:
             for api, done in [(api, pool.submit(client, api, n)) for api in mix for n in range(options.clients)]:
                 times.setdefault(f"{api}, {'alone' if len(mix) == 1 else 'together'}", []).extend(done.result())

@@ -96,7 +96,7 @@ def _measure(nodes: Nodes, operation: str, name: str, seconds: float, seed: int)
     connections, depth = IN_FLIGHT[name]
     before = sum(nodes.servers.cpu_seconds().values())
     result = runner.run(
-        nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=connections,
+        nodes.leader().endpoint, Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=connections,
         depth=depth, count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed + 1,
     )  # fmt: skip
     cpu_us = 1e6 * (sum(nodes.servers.cpu_seconds().values()) - before)

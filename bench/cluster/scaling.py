@@ -128,7 +128,7 @@ def measure(
 
 def _load(name: str, x: float, spec: ClusterSpec, each: Load, seconds: float, nodes: Nodes, *, filled: bool) -> Point:
     """Run one load. If `filled` is true, every key has been written, so a missing key is an error."""
-    leader = nodes.leader_address()
+    leader = nodes.leader().endpoint
     leader_changes, before = nodes.leader_changes(), nodes.servers.cpu_seconds()
     if each == FIRST:
         result = runner.fill(
@@ -156,13 +156,13 @@ def idle_connection_bytes(parent: Path, connections: int = 9000) -> float:
     """Return the growth of the leader's resident memory per idle connection."""
     with running("idle", parent) as nodes:
         nodes.fill(1000)
-        leader = nodes.wait_for_leader()
-        before = nodes.servers.resident_bytes()[leader]
+        leader = nodes.leader()
+        before = nodes.servers.resident_bytes()[leader.node_id]
         held = []
         try:
             for _ in range(connections):
-                held.append(runner.connect(Address.parse(nodes.address(leader))))
-            return (nodes.servers.resident_bytes()[leader] - before) / connections
+                held.append(runner.connect(Address.parse(leader.endpoint)))
+            return (nodes.servers.resident_bytes()[leader.node_id] - before) / connections
         finally:
             for each in held:
                 each.close()

@@ -21,6 +21,8 @@ from bench.compare.loads import Data, Load
 from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError, Measurement, System
 from bench.processes import Servers
+from fastkv.chaos.cluster import ClusterError
+from fastkv.chaos.polling import WaitTimeoutError
 
 SYSTEMS: dict[str, type[System]] = {
     system.name: system for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp)
@@ -110,8 +112,8 @@ def main(arguments: list[str]) -> int:
             with tempfile.TemporaryDirectory(prefix=f"{system.name}-", dir=options.data_dir.resolve()) as directory:
                 try:
                     outcome = measure(system, options, data, Path(directory))
-                except (BenchmarkError, TimeoutError) as error:
-                    print(f"{system.name}: {error}", file=sys.stderr)
+                except (BenchmarkError, ChildProcessError, ClusterError, WaitTimeoutError) as error:
+                    print(f"{system.name}: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
                     return 1
             rounds[-1][system.name] = outcome
             for load, result in outcome["measured"].items():

@@ -40,14 +40,14 @@ class FastKV:
     def fill(self, data: Data) -> None:
         from fastkv.loadgen import runner
 
-        leader = self._nodes.wait_for_leader()
-        result = runner.fill(self._nodes.address(leader), keys=data.keys, value_bytes=data.value_bytes)
+        leader = self._nodes.leader()
+        result = runner.fill(leader.endpoint, keys=data.keys, value_bytes=data.value_bytes)
         if result["ok"] != data.keys:
             raise BenchmarkError(f"fastkv failed to store the initial keys: {result}")
 
     def leader(self) -> str:
         """Return the name of the leader's process."""
-        return self._nodes.wait_for_leader()
+        return self._nodes.leader().node_id
 
     def supports(self, load: Load) -> bool:
         return True
@@ -60,7 +60,7 @@ class FastKV:
         from fastkv._core.loadgen.workload import Workload
         from fastkv.loadgen import runner
 
-        leader = self._nodes.wait_for_leader()
+        leader = self._nodes.leader()
         cpu = self._servers.cpu_seconds()
         workload = Workload(
             {"get" if load.reads else "transact" if load.operation == "txn" else "put": 1},
@@ -69,7 +69,7 @@ class FastKV:
             consistency=Consistency.LEASE_READ if load.operation == "lease-get" else Consistency.LINEARIZABLE,
         )
         result = runner.run(
-            self._nodes.address(leader),
+            leader.endpoint,
             workload,
             connections=load.connections,
             depth=load.depth,
@@ -92,8 +92,8 @@ class FastKV:
         )
 
     def _run_http(self, load: Load, data: Data, seconds: float) -> Measurement:
-        leader = self._nodes.wait_for_leader()
-        url = f"http://{self._nodes.http_address(leader)}/kv/{data.key(data.keys // 2)}"
+        leader = self._nodes.leader()
+        url = f"{leader.http_url}/kv/{data.key(data.keys // 2)}"
         method, body = ("GET", "") if load.reads else ("PUT", json.dumps({"value": data.value}))
         cpu = self._servers.cpu_seconds()
         result = wrk.run(url, load, seconds, self._directory, method=method, body=body)

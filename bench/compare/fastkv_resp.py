@@ -27,4 +27,4 @@ class FastKVResp(FastKV):
 
     @property
     def _port(self) -> int:
-        return self._nodes.raft_ports[self._nodes.wait_for_leader()]
+        return self._nodes.leader().raft_port

@@ -67,7 +67,7 @@ def fastkv_store(parent: Path, checkout: Path = CHECKOUT, name: str = "fastkv") 
         running(name, parent, etcd=True, checkout=checkout.resolve()) as nodes,
         tempfile.TemporaryDirectory(dir=parent.resolve()) as directory,
     ):
-        yield Store(name, [nodes.etcd_url(each) for each in nodes.names], nodes.servers, Path(directory))
+        yield Store(name, [node.etcd_url for node in nodes], nodes.servers, Path(directory))
 
 
 @contextmanager

@@ -45,7 +45,7 @@ async def soak(run: Run, seen: Observations, options: argparse.Namespace) -> Non
     """Run the loads and the restarts, and print some of the samples."""
     print_every = max(1, round(run.seconds / options.sample_seconds / PRINTED_SAMPLES))
     async with asyncio.timeout(run.seconds + 2 * DRAIN_TIMEOUT_S), asyncio.TaskGroup() as tasks:
-        for index in range(len(run.nodes.names)):
+        for index in range(len(run.nodes.nodes)):
             for load in (redis_loads.run_queue, redis_loads.run_stream, redis_loads.run_cache):
                 tasks.create_task(load(run, index))
         tasks.create_task(native_loads.run_leases(run))
@@ -61,12 +61,12 @@ async def soak(run: Run, seen: Observations, options: argparse.Namespace) -> Non
 def measure(nodes: Nodes, options: argparse.Namespace) -> tuple[Run, Observations]:
     """Soak a cluster. An unexpected error ends the run as a fault, so that the samples and the logs are not lost."""
     redis_loads.fill_cache(nodes)
-    seen = Observations(nodes.wait_for_leader())
+    seen = Observations(nodes.leader().node_id)
     print(f"{seen.steady_node} runs throughout; the memory and the descriptors are its own.\n")
     run = Run(nodes, options.minutes * 60, options.scale)
     try:
         uvloop.run(soak(run, seen, options))
-        nodes.wait_for_leader()     # fails if a node has died since the last restart
+        nodes.leader()     # fails if a node has died since the last restart
     except Exception:
         run.faults.append(f"the run failed after {run.elapsed_s:.0f} s:\n{traceback.format_exc()}")
     run.faults += report.check_quota(seen.samples)
@@ -98,7 +98,7 @@ def main() -> int:
         run, seen = measure(nodes, options)
         warm = [sample for sample in seen.samples if sample.seconds > options.warm_up_minutes * 60]
         trends = report.judge_samples(warm, seen.steady_node)
-        logs = {name: nodes.servers.output(name) for name in nodes.names}
+        logs = {name: nodes.servers.output(name) for name in nodes.nodes}
         results.update(
             steady_node=seen.steady_node, samples=seen.samples, restarts=seen.restarts, trends=trends,
             counts=dict(run.counts), faults=run.faults, logs=logs,

@@ -29,7 +29,7 @@ class RoamingConnection:
             Connection(
                 host="127.0.0.1", port=port, db=db, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0)
             )
-            for port in run.nodes.raft_ports.values()
+            for port in (node.raft_port for node in run.nodes)
         ]
         self._home = self._current = home % len(self._connections)
         self._moved_s = run.elapsed_s

@@ -57,7 +57,7 @@ async def hold_lease(run: Run, client: fastkv.AsyncClient, number: int) -> None:
 
 async def run_watches(run: Run) -> None:
     """Increment counters, and check that a watcher on each node sees every value once and in order."""
-    seen = [dict.fromkeys(COUNTERS, 0) for _ in run.nodes.names]
+    seen = [dict.fromkeys(COUNTERS, 0) for _ in run.nodes.nodes]
     async with fastkv.AsyncClient(run.nodes.endpoints, timeout=TIMEOUT_S) as client, asyncio.TaskGroup() as tasks:
         written = await client.put_many(dict.fromkeys(COUNTERS, "0"))
         watchers = [

@@ -128,7 +128,7 @@ async def run_stream(run: Run, index: int) -> None:
 
 def fill_cache(nodes: Nodes) -> None:
     """Set the cache's quota and reach it, so that the warm-up need not."""
-    with redis.Redis("127.0.0.1", nodes.raft_ports[nodes.wait_for_leader()], db=CACHE_DB, protocol=2) as client:
+    with redis.Redis("127.0.0.1", nodes.leader().raft_port, db=CACHE_DB, protocol=2) as client:
         client.config_set("maxmemory-policy", "allkeys-lru")
         client.config_set("maxmemory", CACHE_QUOTA_BYTES)
         for start in range(0, CACHE_CAPACITY, FILL_BATCH):

@@ -25,7 +25,7 @@ class Restart:
 
 async def run_restarts(run: Run, steady: str, every_s: float, restarts: list[Restart]) -> None:
     """Restart a node every `every_s`, and append to `restarts`. Leave the end of the run undisturbed."""
-    others = [name for name in run.nodes.names if name != steady]
+    others = [name for name in run.nodes.nodes if name != steady]
     due_s = every_s
     while due_s + every_s / 2 <= run.seconds:
         await asyncio.sleep(due_s - run.elapsed_s)
@@ -37,23 +37,12 @@ async def run_restarts(run: Run, steady: str, every_s: float, restarts: list[Res
 
 def restart_node(nodes: Nodes, restart: Restart, steady: str) -> None:
     """Stop and start a node, and return the leadership to `steady`. Raises BenchmarkError on an unclean exit."""
+    node = nodes.nodes[restart.node]
     if restart.as_leader:
-        transfer_leadership(nodes, restart.node)
+        nodes.transfer_leadership(node)
     if restart.killed:
-        nodes.servers.kill(restart.node)
-    elif status := nodes.servers.terminate(restart.node):
+        node.kill()
+    elif status := node.stop():
         raise BenchmarkError(f"{restart.node} exited with status {status}")
-    nodes.start_one(restart.node)
-    transfer_leadership(nodes, steady)
-
-
-def transfer_leadership(nodes: Nodes, name: str) -> None:
-    """Make a node the leader. Raises TimeoutError if it does not become the leader."""
-
-    def leads() -> bool:
-        leader = nodes.leader()
-        if leader not in ("", name):
-            nodes.request(leader, "POST", "/cluster/leader", {"to": name})
-        return leader == name
-
-    nodes.servers.until(leads, every_s=0.25)
+    node.start()
+    nodes.transfer_leadership(nodes.nodes[steady])

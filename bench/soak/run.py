@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from bench.cluster.nodes import Nodes
 from fastkv._core.loadgen.histogram import Histogram
+from fastkv.chaos.polling import WaitTimeoutError, until
 
 Reply = TypeVar("Reply")
 
@@ -59,9 +60,7 @@ class Run:
 
     async def expect_soon(self, holds: Callable[[], Awaitable[bool]], fault: str) -> None:
         """Poll until a condition holds, or else record a fault."""
-        deadline = time.monotonic() + DRAIN_TIMEOUT_S
-        while not await holds():
-            if time.monotonic() > deadline:
-                self.faults.append(f"{fault} after {DRAIN_TIMEOUT_S:g} s")
-                return
-            await asyncio.sleep(POLL_S)
+        try:
+            await until(holds, within_s=DRAIN_TIMEOUT_S, every_s=POLL_S)
+        except WaitTimeoutError:
+            self.faults.append(f"{fault} after {DRAIN_TIMEOUT_S:g} s")

@@ -34,13 +34,13 @@ class Sample:
 
 async def take_samples(run: Run, steady: str, every_s: float) -> AsyncIterator[Sample]:
     """Yield a sample every `every_s` until the run is over."""
-    pid, began_s = run.nodes.servers.pids[steady], 0.0
+    node, pid, began_s = run.nodes.nodes[steady], run.nodes.servers.pids[steady], 0.0
 
     def measure(seconds: float, requests_per_s: float, p99_ms: float) -> Sample:
         memory_mib, descriptors = read_anonymous_bytes(pid) / MIB, len(os.listdir(f"/proc/{pid}/fd"))
-        disk_mib = {name: count_allocated_bytes(run.nodes.data_path(name)) / MIB for name in run.nodes.names}
-        cache_mib = run.nodes.request(steady, "GET", "/cluster/quotas")["databases"][str(CACHE_DB)]["live_bytes"] / MIB
-        history_mib = run.nodes.metric(steady, "fastkv_history_bytes") / MIB
+        disk_mib = {each.node_id: count_allocated_bytes(each.data_path) / MIB for each in run.nodes}
+        cache_mib = node.request("GET", "/cluster/quotas")[1]["databases"][str(CACHE_DB)]["live_bytes"] / MIB
+        history_mib = node.metric("history_bytes") / MIB
         return Sample(seconds, requests_per_s, p99_ms, memory_mib, descriptors, disk_mib, cache_mib, history_mib)
 
     while (due_s := (run.elapsed_s // every_s + 1) * every_s) <= run.seconds:

@@ -84,14 +84,7 @@ class Cluster:
 
     def start(self, *, within_s: float = PATIENCE_S, **options: Any) -> Node:
         """Start all nodes with the options of `Node.start`, and return the result of `wait_until_ready`."""
-        first, *others = self
-        is_new = not first.data_path.exists()
-        first.start(**options)
-        if is_new and others:
-            # The bootstrap node campaigns only once, as soon as it has dialled a peer. If that peer has not dialled it
-            # yet, the vote is lost and the cluster waits for an election timeout. So let it listen first.
-            eventually(lambda: first.listens() or not first.running, within_s=within_s, what="node-1 to listen")
-        for node in others:
+        for node in self:
             node.start(**options)
         return self.wait_until_ready(within_s)
 

@@ -238,11 +238,10 @@ def test_servers_are_stopped_on_sigterm(tmp_path: Path) -> None:
 
 
 def test_exited_server_is_reported_with_its_log(tmp_path: Path) -> None:
-    with Servers(tmp_path) as servers:
-        servers.start("one", [sys.executable, "-c", "print('no such disk')"])
-        with pytest.raises(TimeoutError, match="no such disk"):
-            servers.until(lambda: False)
-
+    servers = Servers(tmp_path)
+    servers.start("one", [sys.executable, "-c", "print('no such disk')"])
+    with pytest.raises(ChildProcessError, match="no such disk"), servers:
+        servers.until(lambda: False)
 
 
 def test_baseline_flag_adds_to_baseline_resp() -> None:
