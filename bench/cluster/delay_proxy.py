@@ -11,6 +11,7 @@ import argparse
 import asyncio
 import signal
 import sys
+from itertools import permutations
 
 from fastkv.chaos.proxy import Links, Rule, precise_loop
 
@@ -35,7 +36,8 @@ def _node(text: str) -> tuple[str, tuple[int, int]]:
 async def serve(nodes: dict[str, tuple[int, int]], delay_s: float) -> None:
     """Run the proxies until SIGTERM."""
     links = Links(nodes)
-    links.set_all(Rule(delay_s=delay_s))
+    for source, target in permutations(nodes, 2):
+        links.set(source, target, Rule(delay_s=delay_s))
     await links.start()
     stopped = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)

@@ -84,7 +84,7 @@ async def _equal_indexes(cluster: RunCluster) -> dict[str, dict[str, Any]]:
         indexes = {state.get("applied_index") for state in states.values()}
         return states if len(indexes) == 1 and None not in indexes else None
 
-    return await until(equal, what=f"equal applied indexes; see {cluster.directory}", every_s=POLL_INTERVAL_S)
+    return dict(await until(equal, what=f"equal applied indexes; see {cluster.directory}", every_s=POLL_INTERVAL_S))
 
 
 async def _content(endpoint: str) -> Content:

@@ -65,10 +65,10 @@ class FaultContext:
         """Apply network rules for `hold_s` seconds, then remove them."""
         network = self.cluster.network
         try:
-            await network.set(rules)
+            await network.set_rules(rules)
             await self.hold(hold_s)
         finally:
-            await network.set({})
+            await network.set_rules({})
 
 
 # -- process faults ----------------------------------------------------------------------------------------------------
@@ -201,10 +201,10 @@ async def half_open(context: FaultContext, step: FaultStep) -> str:
     one, other = (leader, CLIENT) if step.first < 0.5 else (leader, pick(others, step.second))
     network = context.cluster.network
     try:
-        await network.make_half_open(one, other)
+        network.make_half_open(one, other)
         await context.hold(step.hold_s)
     finally:
-        await network.close_half_open()
+        network.close_half_open()
     return f"{one} and {other or 'clients'}"
 
 

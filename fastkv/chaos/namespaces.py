@@ -103,8 +103,8 @@ class NamespaceNetwork:
         """Return a command that runs `command` in the node's namespace."""
         return ["nsenter", f"--net=/proc/{self._holders[node].pid}/ns/net", "--", *command]
 
-    async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
-        """See `network.Network.set`. Delays are not supported."""
+    async def set_rules(self, rules: dict[tuple[str, str], Rule]) -> None:
+        """See `network.Network.set_rules`. Delays are not supported."""
         lines: dict[str, list[str]] = {name: [] for name in self.addresses}
         for (source, target), rule in rules.items():
             if rule != PASS:
@@ -143,15 +143,15 @@ class NamespaceNetwork:
         parts = [part for item in listed if "rule" in item for part in item["rule"]["expr"]]
         return sum(int(part["counter"]["packets"]) for part in parts if "counter" in part)
 
-    async def withheld(self) -> int:
+    async def count_withheld(self) -> int:
         """Return the number of packets dropped so far."""
         return self._dropped + sum(await asyncio.gather(*(self._dropped_packets(node) for node in self._ruled)))
 
-    async def make_half_open(self, one: str, other: str) -> int:
+    def make_half_open(self, one: str, other: str) -> int:
         """Raise NotImplementedError: this network does not support half-open connections."""
         raise NotImplementedError
 
-    async def close_half_open(self) -> None:
+    def close_half_open(self) -> None:
         """Do nothing: this network has no half-open connections."""
 
 

@@ -62,23 +62,23 @@ class Network(Protocol):
     async def close(self) -> None:
         """Tear down the network."""
 
-    async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
+    async def set_rules(self, rules: dict[tuple[str, str], Rule]) -> None:
         """Replace all rules. The keys are (source, target) pairs."""
 
-    async def make_half_open(self, one: str, other: str) -> int:
+    def make_half_open(self, one: str, other: str) -> int:
         """Make the connections between two nodes half-open, and return their number."""
 
-    async def close_half_open(self) -> None:
+    def close_half_open(self) -> None:
         """Close the half-open connections."""
 
-    async def withheld(self) -> int:
+    async def count_withheld(self) -> int:
         """Return the total bytes or packets blocked so far. An increase shows that a fault affected traffic."""
 
     def command(self, node: str, command: Sequence[str]) -> list[str]:
         """Return a command that runs `command` on the given node."""
 
 
-class ProxyNetwork:
+class ProxyNetwork(Links):
     """A network on 127.0.0.1, implemented by proxies in this process."""
 
     capabilities = frozenset({DELAY, LOSS, HALF_OPEN})
@@ -89,36 +89,16 @@ class ProxyNetwork:
             name: NodeAddress("127.0.0.1", *ports[4 * number : 4 * number + 4]) for number, name in enumerate(names)
         }
         routes = {name: (address.advertised_port, address.raft_port) for name, address in self.addresses.items()}
-        self.links = Links(routes, seed=seed)
-        self._ruled: set[tuple[str, str]] = set()
+        super().__init__(routes, seed=seed)
 
-    async def start(self) -> None:
-        """Start the proxies."""
-        await self.links.start()
+    async def set_rules(self, rules: dict[tuple[str, str], Rule]) -> None:
+        """See `Network.set_rules`."""
+        for pair in self._rules.keys() | rules.keys():
+            self.set(*pair, rules.get(pair, PASS))
 
-    async def close(self) -> None:
-        """Stop the proxies and close all connections."""
-        await self.links.close()
-
-    async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
-        """See `Network.set`."""
-        for pair in self._ruled - rules.keys():
-            self.links.set(*pair, PASS)
-        for pair, rule in rules.items():
-            self.links.set(*pair, rule)
-        self._ruled = set(rules)
-
-    async def make_half_open(self, one: str, other: str) -> int:
-        """See `Network.make_half_open`."""
-        return self.links.make_half_open(one, other)
-
-    async def close_half_open(self) -> None:
-        """See `Network.close_half_open`."""
-        self.links.close_half_open()
-
-    async def withheld(self) -> int:
+    async def count_withheld(self) -> int:
         """Return the number of bytes blocked so far."""
-        return self.links.withheld
+        return self.withheld
 
     def command(self, node: str, command: Sequence[str]) -> list[str]:
         """Return `command` unchanged: all nodes share this machine's network."""

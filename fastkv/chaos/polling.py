@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 Result = TypeVar("Result")
 PATIENCE_S = 60.0
@@ -43,12 +43,8 @@ def eventually(
 
 
 async def until(
-    probe: Callable[[], Awaitable[Result | None] | Result | None],
-    *,
-    within_s: float = PATIENCE_S,
-    what: str = "a condition",
-    every_s: float = 0.001,
-) -> Result:
+    probe: Callable[[], object], *, within_s: float = PATIENCE_S, what: str = "a condition", every_s: float = 0.001
+) -> Any:
     """Poll like `eventually`, while the event loop runs. `probe` may be a coroutine function."""
     deadline = time.monotonic() + within_s
     while True:

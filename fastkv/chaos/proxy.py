@@ -97,13 +97,6 @@ class Links:
         for pipe in list(self.pipes):
             pipe.deliver()
 
-    def set_all(self, rule: Rule) -> None:
-        """Set the same rule between all nodes."""
-        for source in self._nodes:
-            for target in self._nodes:
-                if source != target:
-                    self.set(source, target, rule)
-
     def retransmissions_s(self, rule: Rule) -> float:
         """Draw the extra delay that simulated retransmissions add under `rule`."""
         waited, next_s = 0.0, RETRANSMISSION_S

@@ -261,11 +261,11 @@ class _Run:
     async def _inject(self, step: FaultStep) -> None:
         """Inject one fault, and wait until the cluster has recovered."""
         fault, network = FAULTS[step.kind], self._cluster.network
-        before, began = await network.withheld(), self._now()
+        before, began = await network.count_withheld(), self._now()
         self._last_fault = f"after {step.kind} at {began:.1f} s"
         began_ns = time.monotonic_ns()
         who = await fault.inject(self._context, step)
-        withheld = await network.withheld() - before
+        withheld = await network.count_withheld() - before
         await self._cluster.wait_for_leader()
         self._queues.record_fault(step.kind, began_ns)
         counts = withheld > 0 or not fault.needs_traffic

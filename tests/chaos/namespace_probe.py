@@ -9,10 +9,10 @@ import asyncio
 import json
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from fastkv.chaos.namespaces import NamespaceNetwork, enter
+from fastkv.chaos.polling import eventually
 from fastkv.chaos.proxy import CLIENT, Rule
 
 NAMES = ["a", "b", "c"]
@@ -67,10 +67,7 @@ class Listeners:
         return self._file(name).read_text().split() if self._file(name).exists() else []
 
     def _until_all_have(self, word: str) -> None:
-        deadline = time.monotonic() + LIMIT_S
-        while not all(word in self.words(name) for name in self.hosts):
-            assert time.monotonic() < deadline, f"somebody never heard {word}"
-            time.sleep(0.01)
+        eventually(lambda: all(word in self.words(name) for name in self.hosts), what=f"all to receive {word}")
 
     def say(self, source: str, *words: tuple[str, str]) -> None:
         """Say words to others, (who, word)."""
@@ -80,14 +77,14 @@ class Listeners:
     async def deaf(self) -> list[str]:
         """Who does not hear whom, as "who speaks>who is to hear"."""
         self._said += 1
-        dropped_before = await self._network.withheld()
+        dropped_before = await self._network.count_withheld()
         pairs = [(s, t) for s in self.hosts for t in self.hosts if s != t]
         for source in self.hosts:
             self.say(source, *((t, f"{source}>{t}{self._said}") for s, t in pairs if s == source))
         async with asyncio.timeout(LIMIT_S):
             while True:     # until every datagram has either arrived or been counted as dropped
                 missing = [(s, t) for s, t in pairs if f"{s}>{t}{self._said}" not in self.words(t)]
-                if len(missing) == await self._network.withheld() - dropped_before:
+                if len(missing) == await self._network.count_withheld() - dropped_before:
                     return [f"{s or 'client'}>{t or 'client'}" for s, t in missing]
                 await asyncio.sleep(0.01)
 
@@ -120,16 +117,16 @@ def devices() -> list[str]:
 async def under_rules(network: NamespaceNetwork, listeners: Listeners) -> dict[str, object]:
     """Who is deaf to whom."""
     found: dict[str, object] = {"free": await listeners.deaf()}
-    await network.set({("a", "b"): BLOCKED})
+    await network.set_rules({("a", "b"): BLOCKED})
     found["one way"] = await listeners.deaf()
-    found["withheld"] = await network.withheld()
-    await network.set({("c", CLIENT): BLOCKED, (CLIENT, "c"): BLOCKED})
+    found["withheld"] = await network.count_withheld()
+    await network.set_rules({("c", CLIENT): BLOCKED, (CLIENT, "c"): BLOCKED})
     found["clients"] = await listeners.deaf()
-    await network.set({("a", "b"): Rule(loss=0.5)})
+    await network.set_rules({("a", "b"): Rule(loss=0.5)})
     listeners.say("a", *(("b", f"lossy{number}") for number in range(LOSSY)))
-    await network.set({})
+    await network.set_rules({})
     found["healed"] = await listeners.deaf()
-    found["withheld in all"] = await network.withheld()
+    found["withheld in all"] = await network.count_withheld()
     found["lossy"] = LOSSY - sum(word.startswith("lossy") for word in listeners.words("b"))
     return found
 

@@ -11,11 +11,10 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.chaos.polling import until
 from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import Links, Pipe, Rule
+from fastkv.chaos.proxy import Links, Pipe
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 
 LIMIT_S = 60.0
-BLOCKED = Rule(blocked=True)
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 

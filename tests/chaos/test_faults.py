@@ -19,7 +19,7 @@ from tests.chaos.clusters import run_cluster
 
 
 def link_faults(cluster):
-    links = cluster.network.links
+    links = cluster.network
     half_open = {(pipe.source, pipe.target): "half-open" for pipe in links.pipes if pipe.half_open}
     return {pair: rule for pair, rule in links._rules.items() if rule != PASS} | half_open
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-from fastkv.chaos.proxy import CLIENT, PASS, RETRANSMISSION_S, Links, Rule
+from fastkv.chaos.polling import until
+from fastkv.chaos.proxy import BLOCKED, CLIENT, PASS, RETRANSMISSION_S, Links, Rule
 from fastkv.wire.client import CLIENT_ROLE
-from tests.chaos.proxied import BLOCKED, LIMIT_S, Streams, echoed, hello, running, until
+from tests.chaos.proxied import LIMIT_S, Streams, echoed, hello, running
 
 
 async def ended(streams: Streams) -> bytes:

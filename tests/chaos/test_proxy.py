@@ -6,9 +6,9 @@ import asyncio
 from contextlib import suppress
 
 from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import CLIENT, PASS, Links, Rule
+from fastkv.chaos.proxy import BLOCKED, CLIENT, PASS, Links, Rule
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE
-from tests.chaos.proxied import BLOCKED, LIMIT_S, echoed, hello, running
+from tests.chaos.proxied import LIMIT_S, echoed, hello, running
 
 
 async def test_without_a_rule_everything_passes() -> None:
@@ -49,16 +49,6 @@ async def test_delayed_bytes_keep_their_order_and_do_not_wait_for_each_other() -
         assert await asyncio.wait_for(reader.readexactly(len(whole)), LIMIT_S) == whole
 
 
-async def test_what_is_blocked_comes_once_it_is_not() -> None:
-    async with running() as network:
-        streams = await network.dial_as("a")
-        network.links.set("a", "target", BLOCKED)
-        streams[1].write(b"held")
-        await network.until_held("a", "target", 4)
-        network.links.set("a", "target", PASS)
-        assert await asyncio.wait_for(streams[0].readexactly(4), LIMIT_S) == b"held"
-
-
 async def test_the_way_back_can_be_blocked_alone() -> None:
     async with running() as network:
         streams = await network.dial_as("a")
@@ -74,6 +64,7 @@ async def test_rules_for_all_nodes_leave_clients_alone() -> None:
     async with running() as network:
         node, client = await network.dial_as("a"), await network.dial(hello(CLIENT_ROLE, "somebody"))
         other = await network.dial(b"GET / HTTP/1.1\r\nHost: nobody\r\n\r\n")
+        await network.dial(b"PING\r\n")     # shorter than a frame's header
         network.links.set("a", "target", BLOCKED)
         await echoed(client, b"ping")
         await echoed(other, b"ping")

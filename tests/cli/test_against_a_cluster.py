@@ -245,9 +245,7 @@ def test_a_local_cluster_in_the_foreground_from_start_to_stop(real_fastkv: Fastk
     again = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         own = f"localhost:{real_fastkv.base + victim - 1}"
-        read = eventually(
-            lambda: out if (out := fastkv(own, "get", "k")[1]) else None, within_s=60, what="the node is back"
-        )
+        read = eventually(lambda: out if (out := fastkv(own, "get", "k")[1]) else None, what="the node is back")
         assert read == b"v2", "a read on the node that missed the write is as fresh as on any other"
     finally:
         again.terminate()

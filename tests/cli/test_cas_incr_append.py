@@ -8,7 +8,6 @@ from typing import Any, Self
 
 import click
 import pytest
-from click.testing import CliRunner, Result
 
 import fastkv.cli.kv
 from fastkv import errors
@@ -20,6 +19,7 @@ from fastkv.cli.local_cluster.plan import CannotStartError
 from fastkv.client import ClientClosed, Item
 from fastkv.client.results import Number
 from fastkv.errors import FastKVError, NotANumber, OutcomeUnknown, PreconditionFailed
+from tests.cli.in_process import run
 
 
 @dataclass
@@ -82,10 +82,6 @@ def store(monkeypatch: pytest.MonkeyPatch) -> OneKey:
     fake = OneKey()
     monkeypatch.setattr(fastkv.cli.kv, "connect", fake.connect)
     return fake
-
-
-def run(*arguments: str, stdin: bytes | None = None) -> Result:
-    return CliRunner().invoke(cli, arguments, input=stdin, prog_name="fastkv")
 
 
 def test_cas_stores_on_a_match_and_otherwise_shows_the_current_value(store: OneKey) -> None:

@@ -237,9 +237,7 @@ class Page:
 
     def click(self, selector: str) -> None:
         """Click the centre of an element with mouse events, which any covering element would intercept."""
-        box = eventually(
-            lambda: self.on(selector, MIDDLE), within_s=WITHIN_S, what=f"{selector} to be there, and not below another"
-        )
+        box = eventually(lambda: self.on(selector, MIDDLE), what=f"{selector} to be there, and not below another")
         for kind in ("mousePressed", "mouseReleased"):
             self.call("Input.dispatchMouseEvent", type=kind, x=box[0], y=box[1], button="left", clickCount=1)
 

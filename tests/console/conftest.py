@@ -6,9 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
 from tests.console.browser import Browser, Page
-from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.cluster import Cluster, Node, eventually, running_cluster, unconfigured_node
 
 CONFIG = """
 limits:
@@ -38,14 +37,10 @@ def cluster(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
 @pytest.fixture(scope="package")
 def node(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """Start one node with the default configuration, whose console is read-only."""
-    http_port, raft_port = free_ports(2)
-    started = Node("node-1", None, http_port, raft_port, tmp_path_factory.mktemp("read-only"))
-    started.start()
-    try:
+    with unconfigured_node(tmp_path_factory.mktemp("read-only")) as started:
+        started.start()
         eventually(lambda: started.status().get("is_leader"), within_s=60, what="the node to lead")
         yield started
-    finally:
-        started.kill()
 
 
 @pytest.fixture

@@ -8,12 +8,12 @@ from __future__ import annotations
 import statistics
 import sys
 import tempfile
+from contextlib import closing
 from pathlib import Path
 
 from fastkv.api.http.console import FILES
-from fastkv.chaos.ports import free_ports
 from tests.console.browser import Browser
-from tests.framework.cluster import Node, eventually
+from tests.framework.cluster import Node, eventually, running_cluster
 
 PAINT = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
 RECEIVED = (
@@ -35,21 +35,13 @@ def look(browser: Browser, node: Node) -> tuple[float, int]:
 
 def main(looks: int) -> None:
     """Measure `looks` page loads and print the results."""
-    with tempfile.TemporaryDirectory() as name:
-        directory = Path(name)
-        http_port, raft_port = free_ports(2)
-        node = Node("node-1", None, http_port, raft_port, directory)
-        node.start()
-        try:
-            eventually(lambda: node.status().get("is_leader"), within_s=60, what="the node to lead")
-            browser = Browser(directory)
-            try:
-                look(browser, node)         # warm up, to exclude the browser's startup
-                paints, received = zip(*(look(browser, node) for _ in range(looks)), strict=True)
-            finally:
-                browser.close()
-        finally:
-            node.kill()
+    with (
+        tempfile.TemporaryDirectory() as name,
+        running_cluster(Path(name), 1) as (node,),
+        closing(Browser(Path(name))) as browser,
+    ):
+        look(browser, node)         # warm up, to exclude the browser's startup
+        paints, received = zip(*(look(browser, node) for _ in range(looks)), strict=True)
     listed = ", ".join(f"{paint:.0f}" for paint in sorted(paints))
     print(f"first paint: median {statistics.median(paints):.0f} ms of {listed}")
     print(f"files: {len(FILES)}, {sum(len(file.content) for file in FILES.values())} bytes; received: {received[0]}")

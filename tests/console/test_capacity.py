@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.capacity import MIB, client, fill_disk, metric, on_small_disks
+from tests.e2e.capacity import MIB, client, fill_disk, on_small_disks
 from tests.framework.cluster import eventually
 
 pytestmark = pytest.mark.e2e
@@ -22,6 +22,6 @@ def test_a_reached_quota_and_a_full_disk_are_named(page, tmp_path):
 
         def is_named():
             fill_disk(node.data_path / "other")
-            return metric(node, "disk_full") and "the disk is full" in page.text("#banners")
+            return node.metric("disk_full") and "the disk is full" in page.text("#banners")
 
         eventually(is_named, within_s=60, what="the banner")

@@ -7,7 +7,7 @@ import redis
 
 from tests.console.actions import FITS, choose, opened, search
 from tests.console.browser import Page
-from tests.framework.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -16,7 +16,6 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 def test_collections_are_shown_paged_and_deleted(cluster: Cluster, page: Page) -> None:
     node = cluster.followers()[0]
-    eventually(lambda: node.request("GET", "/cluster/status")[1]["protocol_version"] >= 8, within_s=60, what="v8")
     with redis.Redis("127.0.0.1", node.raft_port, socket_timeout=60) as client:
         client.rpush("typed/list", *(f"job {number}" for number in range(60)))
         client.hset("typed/hash", MARKUP, b"\xff\n")

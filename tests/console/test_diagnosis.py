@@ -15,7 +15,6 @@ MARKUP = "<img src=x onerror=alert(1)>"
 @pytest.fixture
 def call(cluster, page):
     node = cluster.followers()[0]
-    eventually(lambda: node.status()["protocol_version"] >= 9, within_s=60, what="protocol version 9")
     with raw_redis(node, client_name="mail-worker") as execute:
         yield execute
         execute("DEL", *execute("KEYS", "found:*"))

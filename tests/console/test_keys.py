@@ -109,19 +109,12 @@ def test_automatic_refresh_keeps_no_views_open(node: Node, page: Page) -> None:
         opened(page, node)
         search(page, "open/", "The first 100 keys")
 
-        def held() -> int:
-            (line,) = [
-                line for line in node.request("GET", "/metrics")[1].decode().splitlines()
-                if line.startswith("fastkv_snapshot_open ")
-            ]  # fmt: skip
-            return int(float(line.split()[1]))
-
-        before = held()
+        before = node.metric("snapshot_open")
         for number in range(3):
             kv.put("open/050", f"again {number}")
             revision = kv.get("open/050").revision
             page.until(f"[...document.querySelectorAll('#list small')].some(e => e.innerText === 'r{revision}')")
-        assert held() <= before
+        assert node.metric("snapshot_open") <= before
 
 
 ODD_KEYS = {

@@ -114,7 +114,7 @@ def test_it_refreshes_by_itself(cluster: Cluster, page: Page) -> None:
             pytest.fail("the charts do not show the load")
     assert page.on("#throughput .plot", "e.getAttribute('aria-label')").startswith("Throughput, the last five minutes")
     page.until_text("#list", "refresh/7")
-    keys = cluster.leader().request("GET", "/health")[1]["keys"]
+    keys = cluster.leader().health()["keys"]
     page.until_text("#tiles > div:nth-child(5) dd", f"{keys:,}")
     # Paused, it asks no more; resumed, it goes on.
     page.click("#pause")

@@ -19,21 +19,16 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """Start one node with the users `admin` and `reader`, who lacks the `status` permission."""
     directory = tmp_path_factory.mktemp("users")
     (directory / "admin").write_text(f"admin:{PASSWORD}\n")
-    cluster = Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n')
-    (node,) = cluster
-    node.headers = authorization("admin")
-    try:
+    with Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n') as cluster:
+        (node,) = cluster
+        node.headers = authorization("admin")
         cluster.start()
-        eventually(
-            lambda: "admin" in node.request("GET", "/cluster/access")[1].get("users", ()), within_s=60, what="a user"
-        )
+        eventually(lambda: "admin" in node.request("GET", "/cluster/access")[1].get("users", ()), what="a user")
         with fastkv.connect(node.endpoint, user="admin", password=PASSWORD, connect_timeout=10) as kv:
             kv.admin({"do": "rules", "set": "role", "name": "reader", "read": ["*"]})
             kv.admin({"do": "rules", "set": "user", "name": "reader", "roles": ["reader"], "password": PASSWORD})
             kv.put("greeting", "hello")
         yield node
-    finally:
-        cluster.close()
 
 
 def sign_in(page: Page, node: Node, user: str) -> None:

@@ -20,6 +20,7 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
 from fastkv.api.receive_budget import ReceiveBudget
+from fastkv.chaos.polling import until
 
 HELLO_LIMIT = 4096
 FRAME_LIMIT = 300_000
@@ -147,8 +148,7 @@ class Server:
     async def until_counted(self, in_flight: int, refused: int = 0) -> None:
         """Wait until the limiter counts exactly this many in-flight and rejected requests."""
         assert self.rate_limiter is not None
-        while (self.rate_limiter.in_flight, self.rate_limiter.refused) != (in_flight, refused):  # noqa: ASYNC110 -- no event
-            await asyncio.sleep(0.001)
+        await until(lambda: (self.rate_limiter.in_flight, self.rate_limiter.refused) == (in_flight, refused))
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition that a connection's callback makes true."""

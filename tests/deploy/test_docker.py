@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 import redis
 
 import fastkv
+from fastkv.chaos.node import NO_RESPONSE
 from fastkv.chaos.ports import free_ports
 from fastkv.version import __version__
 from tests.deploy.compose import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
@@ -109,26 +109,13 @@ def states(cluster: Composed, by: str) -> set[str]:
 
 def put(cluster: Composed, by: str, key: str) -> None:
     """Write, as often as it takes: for a moment there may be no leader."""
-
-    def done() -> bool:
-        try:
-            return cluster.nodes[by].put(key, key)[0] in (200, 201)
-        except (OSError, http.client.HTTPException):
-            return False
-
-    eventually(done, within_s=WITHIN_S, what=f"a write of {key} through {by}")
+    eventually(lambda: cluster.nodes[by].put(key, key)[0] in (200, 201), ignoring=NO_RESPONSE, within_s=WITHIN_S)
 
 
 def wait_for(cluster: Composed, node_id: str, key: str) -> None:
     """Until the node itself has the key."""
-
-    def has() -> bool:
-        try:
-            return cluster.nodes[node_id].get(key, "?consistency=stale")[0] == 200
-        except (OSError, http.client.HTTPException):
-            return False
-
-    eventually(has, within_s=WITHIN_S, what=f"{key} on {node_id}")
+    node = cluster.nodes[node_id]
+    eventually(lambda: node.get(key, "?consistency=stale")[0] == 200, ignoring=NO_RESPONSE, within_s=WITHIN_S)
 
 
 def test_a_killed_container_is_detected_and_recovers(engine: Engine, cluster: Composed) -> None:

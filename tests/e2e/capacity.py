@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -31,7 +31,7 @@ def metric(node: Node, name: str) -> float:
 
 
 def problems(node: Node) -> str:
-    return "; ".join(node.request("GET", "/health")[1]["problems"])
+    return "; ".join(node.health()["problems"])
 
 
 def directory_bytes(path: Path) -> int:
@@ -69,13 +69,11 @@ def mounted(path: Path, nbytes: int, kind: str = "tmpfs") -> Iterator[None]:
 
 
 @contextmanager
-def on_small_disks(directory: Path, sizes: list[int], *, kind: str = "tmpfs", extra: str = "") -> Iterator[Cluster]:
+def on_small_disks(directory: Path, sizes: list[int], *, kind: str = "tmpfs", **options) -> Iterator[Cluster]:
     """Run a cluster in which each node has a file system of its own."""
-    cluster = Cluster(directory, len(sizes), extra=extra)
-    with ExitStack() as stack:
+    with Cluster(directory, len(sizes), **options) as cluster:
         for node, nbytes in zip(cluster, sizes, strict=True):
-            stack.enter_context(mounted(node.data_path, nbytes, kind))
-        stack.callback(cluster.close)
+            cluster.cleanup.enter_context(mounted(node.data_path, nbytes, kind))
         cluster.start()
         yield cluster
 

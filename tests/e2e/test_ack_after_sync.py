@@ -23,9 +23,8 @@ PATIENT = "raft: {election_timeout_ms: 3000, heartbeat_timeout_ms: 300}\n"
 
 
 def test_every_ack_comes_after_the_syncs_of_two_nodes(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, extra=PATIENT)
-    outputs = {node.node_id: tmp_path / f"{node.node_id}.strace" for node in cluster}
-    try:
+    with Cluster(tmp_path, extra=PATIENT) as cluster:
+        outputs = {node.node_id: tmp_path / f"{node.node_id}.strace" for node in cluster}
         for node in cluster:
             node.start(wrap=trace.wrapping(outputs[node.node_id]))
         leader = cluster.leader()
@@ -47,8 +46,6 @@ def test_every_ack_comes_after_the_syncs_of_two_nodes(tmp_path: Path) -> None:
         assert cluster.leader() is leader
         for node in cluster:
             node.stop()
-    finally:
-        cluster.close()
     for output in outputs.values():
         eventually(lambda output=output: "+++ exited" in output.read_text()[-200:], within_s=60, what="the trace's end")
     traces = {name: trace.calls(output) for name, output in outputs.items()}

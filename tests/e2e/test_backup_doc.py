@@ -79,7 +79,7 @@ class Operator:
 
     def until_archived(self) -> None:
         """Wait until every node has archived all acknowledged writes, and has recorded when."""
-        applied = max(node.request("GET", "/health")[1]["applied_index"] for node in self.old)
+        applied = max(node.health()["applied_index"] for node in self.old)
 
         def nodes_done() -> int:
             files = [run / TIMES_FILE for run in find_runs(self.directory / "archive")]
@@ -95,7 +95,7 @@ class Operator:
             if option in command:
                 command[command.index(option) + 1] = value
         if "--cluster" in command:
-            command[command.index("--cluster") + 1] = f"test-{self.old.directory.name}"
+            command[command.index("--cluster") + 1] = self.old.name
         if "--config" in command and (name := Path(command[command.index("--config") + 1]).stem) != "new-cluster":
             self.of_one_node(name)
         if command[1] == "inspect" or command[2] == "save":
@@ -106,8 +106,7 @@ class Operator:
 
     def close(self) -> None:
         for node in self.started:
-            if node.running:
-                node.kill()
+            node.kill()
 
 
 def test_the_page_s_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

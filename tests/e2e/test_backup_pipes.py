@@ -10,7 +10,6 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -63,7 +62,7 @@ def backup(old: Cluster) -> bytes:
 @pytest.mark.sample
 def test_a_backup_is_piped_into_a_restore(old: Cluster, tmp_path: Path) -> None:
     (tmp_path / "-").write_text("an older file")
-    with closing(new_cluster(tmp_path / "new", 1)) as new:
+    with new_cluster(tmp_path / "new", 1) as new:
         save = shlex.join([*SNAPSHOT, "save", "-", "--endpoints", old.endpoints])
         restore = shlex.join([*SNAPSHOT, "restore", "-", *into(new)])
         script = f"set -o pipefail; {save} | gzip -1 | zcat | {restore}"

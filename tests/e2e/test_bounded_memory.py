@@ -11,12 +11,11 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import free_ports
 from fastkv.errors import TransactionTooLarge
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.watch_stream import WatchStream
-from tests.framework.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900), pytest.mark.needs("prlimit")]
 
@@ -29,29 +28,18 @@ raft: {election_timeout_ms: 5000}
 """
 
 
-class Limited:
+class Limited(Cluster):
     """Three nodes with limited heaps. Protocol version 8 logs the entries that 0.3.0 did."""
 
     def __init__(self, directory, version):
-        self.cluster = Cluster(directory, extra=SETTINGS)
-        self.etcd_ports = free_ports(3)
-        self.version = version
-
-    def start(self):
-        for node, port in zip(self.cluster, self.etcd_ports, strict=True):
-            environment = {"KV_ETCD_PORT": str(port), "KV_PROTOCOL_VERSION": str(self.version)}
-            node.start(wrap=("prlimit", f"--data={HEAP_BYTES}"), environment=environment)
-        self.cluster.leader(within_s=120)
-        eventually(
-            lambda: all(node.status().get("protocol_version") == self.version for node in self.cluster),
-            within_s=120, what="the protocol version",
-        )  # fmt: skip
+        wrap, environment = ("prlimit", f"--data={HEAP_BYTES}"), {"KV_PROTOCOL_VERSION": str(version)}
+        super().__init__(directory, extra=SETTINGS, etcd=True, wrap=wrap, environment=environment)
 
     def connect(self):
-        return fastkv.connect(self.cluster.endpoints, timeout=120)
+        return fastkv.connect(self.endpoints, timeout=120)
 
     def etcd(self):
-        return EtcdClient(f"http://127.0.0.1:{self.etcd_ports[0]}")
+        return EtcdClient(self.nodes["node-1"].etcd_url)
 
     def fill(self, lease=None):
         with self.connect() as kv:
@@ -61,25 +49,22 @@ class Limited:
     def check(self, count):
         """Check that every node has this many of the keys, also after replaying its log."""
         for is_last in (False, True):
-            for node in self.cluster:
+            for node in self:
                 assert node.running, node.log_text()
                 with fastkv.connect(node.endpoint, timeout=120) as kv:
                     assert sum(1 for _ in kv.scan(prefix=b"a/", keys_only=True)) == count
                 assert resource.prlimit(node.process.pid, resource.RLIMIT_DATA)[0] == HEAP_BYTES
-            self.cluster.close()
+            self.close()
             if not is_last:
-                self.start()
+                self.start(within_s=120)
 
 
 @pytest.fixture
 def limited(tmp_path, request):
-    nodes = Limited(tmp_path, getattr(request, "param", PROTOCOL_VERSION))
-    try:
+    with Limited(tmp_path, getattr(request, "param", PROTOCOL_VERSION)) as nodes:
+        nodes.cleanup.callback(shutil.rmtree, tmp_path / "data")
         nodes.start()
         yield nodes
-    finally:
-        nodes.cluster.close()
-        shutil.rmtree(tmp_path / "data")
 
 
 @pytest.mark.parametrize("limited", [8, PROTOCOL_VERSION], indirect=True)
@@ -91,7 +76,7 @@ def test_comparing_a_range_and_deleting_its_keys(limited):
         assert etcd.call("KV/Txn", compare=[compare] * 128, success=[put]).succeeded
         assert plain.create(b"a/", range_end=b"a0").created
         assert with_prev.create(b"a/", range_end=b"a0", prev_kv=True).created
-        with redis.Redis(port=limited.cluster.leader().raft_port, socket_timeout=120) as client:
+        with redis.Redis(port=limited.leader().raft_port, socket_timeout=120) as client:
             assert client.delete(*KEYS) == len(KEYS)
         events = plain.events(len(KEYS))
         assert [event.kv.key for event in events] == KEYS
@@ -109,7 +94,7 @@ def test_appending_to_the_keys_of_a_lease_and_revoking_it(limited):
                 transaction.append(key, b"x")
 
     async def append_to_all():
-        async with fastkv.AsyncClient(limited.cluster.endpoints, timeout=120) as kv:
+        async with fastkv.AsyncClient(limited.endpoints, timeout=120) as kv:
             with pytest.raises(TransactionTooLarge, match="request_memory_bytes"):
                 await append_in_one_transaction(kv)
             return await asyncio.gather(*(kv.append(key, b"x") for key in KEYS))

@@ -11,9 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, directory_bytes, etcdctl, metric
+from tests.e2e.capacity import MIB, client, directory_bytes, etcdctl
 from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
@@ -38,23 +37,21 @@ def delete(node: Node, prefix: str, mib: int) -> None:
 @pytest.mark.needs("etcdctl")
 @pytest.mark.long
 def test_each_command_returns_the_space(tmp_path: Path) -> None:
-    (port,) = free_ports(1)
-    with running_cluster(tmp_path, 1, extra=f"server: {{etcd_port: {port}}}") as cluster:
-        (node,) = cluster
+    with running_cluster(tmp_path, 1, etcd=True) as (node,):
         assert directory_bytes(node.data_path) <= EMPTY_BYTES
         store(node, "kept", 1)
         for defragment in (
             lambda: run("defrag", "--endpoints", node.endpoint).exit_code == 0,
             lambda: node.request("POST", "/defrag")[0] == 200,
-            lambda: etcdctl(port, "defrag").returncode == 0,
+            lambda: etcdctl(node.etcd_port, "defrag").returncode == 0,
         ):
             with client(node, 2) as connection:
                 connection.rpush("list", *[VALUE] * 10_000)
                 assert run("snapshot", "save", "-", "--endpoints", node.endpoint).exit_code == 0
-                assert metric(node, "store_bytes") > 10 * MIB
+                assert node.metric("store_bytes") > 10 * MIB
                 connection.delete("list")
             assert defragment()
-            assert metric(node, "store_bytes") < 2 * metric(node, "live_bytes")
+            assert node.metric("store_bytes") < 2 * node.metric("live_bytes")
         assert node.stop() == 0
         assert run("check", str(node.data_path)).exit_code == 0
 
@@ -75,7 +72,7 @@ def test_a_deleted_gigabyte_comes_back_by_itself_without_a_failed_write(tmp_path
             delete(leader, "gone", 1000)
             for node in cluster:
                 eventually(
-                    lambda node=node: directory_bytes(node.data_path) <= 2 * metric(node, "live_bytes") + EMPTY_BYTES,
+                    lambda node=node: directory_bytes(node.data_path) <= 2 * node.metric("live_bytes") + EMPTY_BYTES,
                     within_s=180, what=f"the space of {node.node_id}",
                 )  # fmt: skip
         finally:

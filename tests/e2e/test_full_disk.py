@@ -12,9 +12,8 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, etcdctl, fill_disk, metric, on_small_disks, problems
+from tests.e2e.capacity import MIB, client, etcdctl, fill_disk, on_small_disks
 from tests.framework.cluster import Cluster, Node, eventually
 from tests.redis.queues.application import Application
 from tests.redis.queues.libraries import LIBRARIES, Library
@@ -60,7 +59,7 @@ def stays_full(cluster: Cluster, fill) -> None:
     def filled() -> bool:
         fill()
         assert run("snapshot", "save", "-", "--endpoints", cluster.endpoints).exit_code == 0
-        return all("full" in problems(node) for node in cluster)
+        return all("full" in node.problems() for node in cluster)
 
     eventually(filled, within_s=120, what="a full disk")
 
@@ -71,16 +70,16 @@ def crowd_out(*nodes: Node) -> None:
     def filled() -> bool:
         for node in nodes:
             fill_disk(node.data_path / "other")
-        return all(metric(node, "disk_full") and metric(node, "wal_bytes") <= 8 * MIB for node in nodes)
+        return all(node.metric("disk_full") and node.metric("wal_bytes") <= 8 * MIB for node in nodes)
 
     eventually(filled, within_s=60, what="full disks")
 
 
 def resumes(cluster: Cluster) -> None:
     """Check that writes work again. A follower's small disk may count as full while it receives a backlog."""
-    revision = max(metric(node, "revision") for node in cluster)
-    eventually(lambda: all(metric(node, "revision") >= revision for node in cluster), within_s=60, what="no backlog")
-    eventually(lambda: not any(problems(node) for node in cluster), within_s=60, what="room on the disks")
+    revision = max(node.metric("revision") for node in cluster)
+    eventually(lambda: all(node.metric("revision") >= revision for node in cluster), within_s=60, what="no backlog")
+    eventually(lambda: not any(node.problems() for node in cluster), within_s=60, what="room on the disks")
     for node in cluster:
         assert node.put("resumed", "yes")[0] in (200, 201)
         with client(node) as connection:
@@ -89,8 +88,7 @@ def resumes(cluster: Cluster) -> None:
 
 @pytest.mark.needs("etcdctl")
 def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
-    (port,) = free_ports(1)
-    with on_small_disks(tmp_path, [64 * MIB], extra=f"server: {{etcd_port: {port}}}") as cluster:
+    with on_small_disks(tmp_path, [64 * MIB], etcd=True) as cluster:
         (node,) = cluster
         with fastkv.connect(cluster.endpoints, timeout=60) as kv, client(node) as connection:
             connection.mset(dict.fromkeys(["native", "http", "etcd", "script", "expiring", "txn"], "x"))
@@ -105,14 +103,14 @@ def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
 
         assert "the disk is full except for its reserve" in node.log_text()
         assert node.request("GET", "/readyz")[0] == 200
-        assert metric(node, "disk_full") == metric(node, "server_refuses_writes") == 1
-        assert "NOSPACE" in etcdctl(port, "alarm", "list").stdout
+        assert node.metric("disk_full") == node.metric("server_refuses_writes") == 1
+        assert "NOSPACE" in etcdctl(node.etcd_port, "alarm", "list").stdout
         assert node.put("more", "data")[0] == 507
-        assert "database space exceeded" in etcdctl(port, "put", "more", "data").stderr
-        assert "a copy of the store needs" in etcdctl(port, "defrag").stderr
+        assert "database space exceeded" in etcdctl(node.etcd_port, "put", "more", "data").stderr
+        assert "a copy of the store needs" in etcdctl(node.etcd_port, "defrag").stderr
 
         assert node.request("DELETE", "/kv/http")[0] == 200
-        assert etcdctl(port, "del", "etcd").stdout.strip() == "1"
+        assert etcdctl(node.etcd_port, "del", "etcd").stdout.strip() == "1"
         with fastkv.connect(cluster.endpoints, timeout=60) as kv, client(node) as connection:
             info = connection.info()
             assert (info["loading"], info["disk_full"], info["aof_last_write_status"]) == (0, 1, "err")
@@ -130,7 +128,7 @@ def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
             assert connection.flushall()
         resumes(cluster)
         assert "writes have resumed" in node.log_text()
-        assert etcdctl(port, "alarm", "list").stdout == ""
+        assert etcdctl(node.etcd_port, "alarm", "list").stdout == ""
 
 
 @pytest.mark.long
@@ -143,7 +141,7 @@ def test_filling_and_emptying_can_be_repeated(tmp_path: Path, nodes: int, kind: 
                 stays_full(cluster, partial(fill_keys, cluster, value_bytes, clients))
             else:
                 stays_full(cluster, partial(fill_queue, node))
-            assert metric(cluster.leader(), "live_bytes") > DISK_BYTES / 5
+            assert cluster.leader().metric("live_bytes") > DISK_BYTES / 5
             with client(node) as connection:
                 length = connection.llen("queue")
                 assert sum(len(jobs) for jobs in iter(lambda: connection.lpop("queue", 50), None)) == length
@@ -159,7 +157,7 @@ def test_a_half_emptied_store_takes_new_data(tmp_path: Path) -> None:
         for _ in range(5):
             stays_full(cluster, partial(fill_queue, node))
             with client(node) as connection:
-                assert metric(node, "live_bytes") > DISK_BYTES / 3
+                assert node.metric("live_bytes") > DISK_BYTES / 3
                 for _ in range(connection.llen("queue") // 100):
                     connection.lpop("queue", 50)
             resumes(cluster)
@@ -199,7 +197,7 @@ def test_a_follower_without_room_for_a_snapshot_does_not_stop_deletions(tmp_path
                 connection.lpop("queue", 10)
             away.start()
             cluster.leader()
-            eventually(lambda: "cannot write the snapshot" in problems(away), within_s=60, what="a failed transfer")
+            eventually(lambda: "cannot write the snapshot" in away.problems(), within_s=60, what="a failed transfer")
             while connection.lpop("queue", 10):
                 pass
         resumes(cluster)
@@ -210,7 +208,7 @@ def test_the_data_does_not_outgrow_the_smallest_disk(tmp_path: Path) -> None:
     with on_small_disks(tmp_path, [DISK_BYTES * 4, DISK_BYTES * 4, DISK_BYTES]) as cluster:
         large, _, small = cluster
         stays_full(cluster, lambda: fill_queue(large))
-        assert "the disk is full on node-3" in problems(large)
+        assert "the disk is full on node-3" in large.problems()
         with client(small) as connection:
             assert connection.flushall()
         resumes(cluster)
@@ -221,12 +219,12 @@ def test_another_program_on_the_leaders_disk_does_not_stop_the_cluster(tmp_path:
     with on_small_disks(tmp_path, [DISK_BYTES * 4] * 3) as cluster:
         victim, (other, _) = cluster.leader(), cluster.followers()
         crowd_out(victim)
-        eventually(lambda: cluster.leader() is not victim and not problems(other), within_s=60, what="another leader")
+        eventually(lambda: cluster.leader() is not victim and not other.problems(), within_s=60, what="another leader")
         with client(other) as connection:
             for _ in range(500):
                 connection.rpush("queue", *[JOB] * 10)
         (victim.data_path / "other").unlink()
-        eventually(lambda: metric(victim, "live_bytes") > 5000 * len(JOB), within_s=60, what="the node to catch up")
+        eventually(lambda: victim.metric("live_bytes") > 5000 * len(JOB), within_s=60, what="the node to catch up")
         resumes(cluster)
 
 
@@ -253,13 +251,13 @@ def test_a_member_with_a_larger_disk_joins_a_full_cluster(tmp_path: Path) -> Non
         added = run("member", "add", "node-2", new.endpoint, f"127.0.0.1:{new.http_port}", "--endpoints", old.endpoint)
         assert added.exit_code == 0
         new.start()
-        eventually(lambda: new.listens() and metric(new, "snapshots_installed_total"), within_s=120, what="a snapshot")
+        eventually(lambda: new.listens() and new.metric("snapshots_installed_total"), within_s=120, what="a snapshot")
         eventually(
             lambda: run("member", "remove", "node-1", "--endpoints", new.endpoint).exit_code == 0,
             within_s=60, what="the removal of the full node",
         )  # fmt: skip
         del cluster.nodes["node-1"]
-        old.process.wait(timeout=60)
+        old.exit_status()
         resumes(cluster)
         with client(new) as connection:
             assert connection.llen("queue") == length
@@ -286,7 +284,7 @@ def test_workers_that_start_late_drain_their_queue(tmp_path: Path, library: Libr
                     connection.set("key", "value")
         application.start_workers(node.raft_port)
         application.wait_for("ran", jobs)
-        assert problems(node)
+        assert node.problems()
         assert "OOM" not in application.output()
         assert "MISCONF" not in application.output()
 

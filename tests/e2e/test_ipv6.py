@@ -22,16 +22,13 @@ PORTS = ("redis_port", "sentinel_port", "redis_cluster_port", "etcd_port")
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = Cluster(tmp_path)
-    try:
+    with Cluster(tmp_path) as cluster:
         addresses = {n.node_id: {"raft": f"[::1]:{n.raft_port}", "http": f"[::1]:{n.http_port}"} for n in cluster}
         for node in cluster:
             node.server = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
             node.configure(server=node.server, cluster={"nodes": addresses})
             node.start()
         yield cluster
-    finally:
-        cluster.close()
 
 
 def fetch(port, path, body=None):
@@ -57,7 +54,7 @@ def test_every_api_and_announced_address(cluster):
     sentinel = redis.Sentinel([("::1", node.server["sentinel_port"])])
     for client in (
         redis.Redis("::1", node.server["redis_port"]),
-        sentinel.master_for(f"test-{cluster.directory.name}"),
+        sentinel.master_for(cluster.name),
         redis.RedisCluster("::1", node.server["redis_cluster_port"]),
     ):
         with client:

@@ -63,7 +63,6 @@ def test_a_startup_failure_is_logged_as_json(tmp_path: Path) -> None:
         twin = Node(node.node_id, cluster.config, node.http_port, node.raft_port, tmp_path)
         twin.log_path = tmp_path / "twin.log"
         twin.start()
-        assert twin.process is not None
-        assert twin.process.wait(60) != 0
+        assert twin.exit_status() != 0
         line = lines_of(twin)[-1]
         assert (line["level"], line["node"]) == ("critical", "node-1")

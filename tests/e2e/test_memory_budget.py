@@ -15,9 +15,8 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, etcdctl, metric
+from tests.e2e.capacity import MIB, client, etcdctl
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
@@ -46,19 +45,13 @@ def cgroup(limit_bytes: int) -> Iterator[tuple[str, ...]]:
 
 
 @contextmanager
-def limited_cluster(directory: Path, nodes: int, limit_bytes: int) -> Iterator[tuple[Cluster, int, dict]]:
-    """Yield a cluster, the etcd port of its first node, and the arguments with which each node was started."""
-    cluster, ports = Cluster(directory, nodes), free_ports(nodes)
-    with ExitStack() as stack:
-        options = {
-            node: {"wrap": stack.enter_context(cgroup(limit_bytes)), "environment": {"KV_ETCD_PORT": str(port)}}
-            for node, port in zip(cluster, ports, strict=True)
-        }
-        stack.callback(cluster.close)
+def limited_cluster(directory: Path, nodes: int, limit_bytes: int) -> Iterator[Cluster]:
+    """Run a cluster in which each node has a cgroup of its own."""
+    with Cluster(directory, nodes, etcd=True) as cluster:
         for node in cluster:
-            node.start(**options[node])
-        cluster.leader()
-        yield cluster, ports[0], options
+            node.wrap = cluster.cleanup.enter_context(cgroup(limit_bytes))
+        cluster.start()
+        yield cluster
 
 
 def put_keys(cluster: Cluster, prefix: str, value_bytes: int, total_bytes: int, clients: int) -> None:
@@ -97,22 +90,22 @@ def use_other_apis(node: Node, port: int) -> None:
 @pytest.mark.parametrize(("nodes", "limit_mib"), [(3, 256), (1, 512)])
 def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mib: int) -> None:
     limit = limit_mib * MIB
-    with limited_cluster(tmp_path, nodes, limit) as (cluster, port, options):
+    with limited_cluster(tmp_path, nodes, limit) as cluster:
         first, last = cluster.nodes["node-1"], list(cluster)[-1]
-        assert metric(first, "memory_budget_bytes") == limit
+        assert first.metric("memory_budget_bytes") == limit
         put_keys(cluster, "small", 200, limit // 2, clients=500)
         with ThreadPoolExecutor(3) as pool:
             for work in [
                 pool.submit(put_keys, cluster, "medium", 10_000, 4 * limit, clients=100),
                 pool.submit(use_collections, last, limit // 2),
-                pool.submit(use_other_apis, first, port),
+                pool.submit(use_other_apis, first, first.etcd_port),
             ]:
                 work.result()
         put_keys(cluster, "large", 2 * MIB, 5 * limit, clients=8)
-        assert metric(cluster.leader(), "live_bytes") > 10 * limit
+        assert cluster.leader().metric("live_bytes") > 10 * limit
 
         last.kill()
-        last.start(**options[last])
+        last.start()
         cluster.leader(within_s=300)
         with fastkv.connect(last.endpoint, timeout=120) as kv:
             assert sum(len(item.value) for item in kv.scan("medium/")) > 3.9 * limit
@@ -155,7 +148,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
             transaction.set(b"queued/%07d" % number, b"")
         transaction.execute()
 
-    with limited_cluster(tmp_path, 3, limit_mib * MIB) as (cluster, _, options):
+    with limited_cluster(tmp_path, 3, limit_mib * MIB) as cluster:
         node = cluster.followers()[0]
         with client(node, timeout_s=300) as connection, fastkv.connect(node.endpoint, timeout=300) as kv:
             for request in (commit, queue, run_script("redis.call('set', 'script/' .. i, '')")):
@@ -166,7 +159,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
             assert largest_permitted(lambda count: connection.mget(["large/1"] * count), 60) >= 12
             count = connection.dbsize()
         node.kill()
-        node.start(**options[node])
+        node.start()
         cluster.leader(within_s=300)
         with client(node, timeout_s=300) as connection:
             assert connection.dbsize() == count
@@ -176,7 +169,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
 
 @pytest.mark.long
 def test_clients_that_do_not_read_are_disconnected_before_the_memory_runs_out(tmp_path: Path) -> None:
-    with limited_cluster(tmp_path, 1, 256 * MIB) as (cluster, _, _), ExitStack() as stack:
+    with limited_cluster(tmp_path, 1, 256 * MIB) as cluster, ExitStack() as stack:
         (node,) = cluster
         connection = stack.enter_context(client(node))
         connection.set("large", bytes(MIB))
@@ -186,7 +179,7 @@ def test_clients_that_do_not_read_are_disconnected_before_the_memory_runs_out(tm
             lazy.connect(("127.0.0.1", node.raft_port))
             lazy.sendall(b"GET large\r\n" * 50)
             assert connection.ping()
-        eventually(lambda: metric(node, "clients_evicted_total"), within_s=60, what="a disconnected client")
+        eventually(lambda: node.metric("clients_evicted_total"), within_s=60, what="a disconnected client")
         assert connection.strlen("large") == MIB
 
 

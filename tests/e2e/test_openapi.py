@@ -50,8 +50,7 @@ schema = schemathesis.openapi.from_path(
 @pytest.fixture(scope="module")
 def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """A single node, which waits for no other; and a patient one, so that a busy machine costs no answer."""
-    with running_cluster(tmp_path_factory.mktemp("node"), 1, extra=PATIENT) as cluster:
-        (node,) = cluster
+    with running_cluster(tmp_path_factory.mktemp("node"), 1, extra=PATIENT) as (node,):
         yield f"http://127.0.0.1:{node.http_port}"
         assert node.running, node.log_text()
         assert " critical " not in node.log_text()

@@ -11,10 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
 from fastkv.server.runtime import EXIT_TEMPFAIL
 from tests.e2e.shell import MAY_HAVE_NONE
-from tests.framework.cluster import START_TIMEOUT_S, Node, eventually
+from tests.framework.cluster import START_TIMEOUT_S, Node, eventually, unconfigured_node
 
 pytestmark = pytest.mark.e2e
 
@@ -24,11 +23,8 @@ ANY_SHELL = ("env", "--default-signal=HUP")
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    http_port, raft_port = free_ports(2)
-    made = Node("node-1", None, http_port, raft_port, tmp_path)
-    yield made
-    if made.running:
-        made.kill()
+    with unconfigured_node(tmp_path) as made:
+        yield made
 
 
 def leads(node: Node) -> None:
@@ -45,8 +41,7 @@ def test_a_daemon_with_an_unread_log_serves_ignores_sighup_and_stops(node: Node)
     os.close(writer)
     node.start(wrap=(*ANY_SHELL, "setsid"))
     leads(node)
-    assert node.process is not None
-    node.process.send_signal(signal.SIGHUP)
+    node.signal(signal.SIGHUP)
     assert node.put("a", "1")[0] == 201
     assert node.get("a")[1]["value"] == "1"
     assert node.stop() == 0, "it does not wait for a reader either"
@@ -59,8 +54,7 @@ def test_a_node_whose_terminal_is_closed_stops_cleanly(node: Node) -> None:
     leads(node)
     os.close(other_end)
     os.close(terminal)
-    assert node.process is not None
-    assert node.process.wait(START_TIMEOUT_S) == 0
+    assert node.exit_status() == 0
     assert "stopped" in node.log_text().splitlines()[-1]
 
 
@@ -82,6 +76,5 @@ def test_an_address_or_name_that_is_not_available_yet_may_be_retried(
     config = tmp_path / "cluster.yaml"
     config.write_text(f'server: {{host: "{host}"}}\nsecurity: {{insecure: true}}\n')
     node.start(wrap=within, environment={"KV_CONFIG": str(config)})
-    assert node.process is not None
-    assert node.process.wait(START_TIMEOUT_S) == EXIT_TEMPFAIL
+    assert node.exit_status() == EXIT_TEMPFAIL
     assert f"cannot listen for the binary protocol on {host}" in node.log_text()

@@ -51,7 +51,6 @@ def test_a_node_s_process_is_where_the_page_says(cluster: Cluster) -> None:
     (kill,) = [block for block in blocks("console") if "kill" in block]
     assert commands(kill) == ["kill -9 $(cat data/cluster/node-2/LOCK)"]
     for node in cluster:
-        assert node.process is not None
         assert int((node.data_path / "LOCK").read_text()) == node.process.pid
 
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import resource
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 
 import pytest
 import redis
 
-from fastkv.chaos.ports import free_ports
 from tests.e2e.capacity import MIB
 from tests.framework.cluster import Cluster, eventually
 
@@ -23,9 +22,8 @@ def limited_node(directory, limit):
     (directory / "admin").write_text("root:pass.word")
     limits = "limits: {request_duration_ms: 60000, request_timeout_ms: 60000}"
     extra = f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n{limits}'
-    with closing(Cluster(directory, 1, extra=extra)) as cluster:
-        (node,) = cluster
-        node.start(wrap=("prlimit", f"--stack={8 * MIB}", limit), environment={"KV_ETCD_PORT": str(*free_ports(1))})
+    with Cluster(directory, 1, extra=extra, etcd=True) as (node,):
+        node.start(wrap=("prlimit", f"--stack={8 * MIB}", limit))
         eventually(lambda: "initial administrator" in node.log_text() or not node.running, within_s=60, what="a user")
         assert node.running, node.log_text()
         yield node

@@ -13,7 +13,7 @@ import pytest
 
 import fastkv
 from tests.e2e.shell import ACTIVATE, Shell
-from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually
+from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(120)]
 
@@ -31,11 +31,10 @@ PASSWORD = "correct horse"
 
 @pytest.mark.sample
 def test_from_nothing_to_a_closed_cluster(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
-    shell = Shell(tmp_path, {"FASTKV_PASSWORD": PASSWORD})
-    shell.type(ACTIVATE)
-    cluster.config.write_text(localize(SETTINGS, cluster, "node-1"))
-    try:
+    with Cluster(tmp_path) as cluster:
+        shell = Shell(tmp_path, {"FASTKV_PASSWORD": PASSWORD})
+        shell.type(ACTIVATE)
+        cluster.config.write_text(localize(SETTINGS, cluster, "node-1"))
         for command in CONSOLE:
             if command.startswith("fastkv config check"):
                 copy_certificates(cluster)
@@ -57,16 +56,13 @@ def test_from_nothing_to_a_closed_cluster(tmp_path: Path) -> None:
         assert done.returncode == 0, done.stderr
         assert "web" in shell.type("fastkv user list").stdout, "alice is still an administrator"
         assert ca.read_bytes() == before
-    finally:
-        cluster.close()
 
 
 def test_the_password_of_a_single_node_without_tls_is_reset(tmp_path: Path) -> None:
     (tmp_path / "admin").write_text("alice:lost")
-    cluster = Cluster(tmp_path, 1, extra=f"auth: {{enabled: true, admin_file: {tmp_path}/admin}}")
-    (node,), closed = cluster, cluster.config.read_text()
-    shell = Shell(tmp_path, {"FASTKV_ENDPOINTS": node.endpoint})
-    try:
+    with Cluster(tmp_path, 1, extra=f"auth: {{enabled: true, admin_file: {tmp_path}/admin}}") as cluster:
+        (node,), closed = cluster, cluster.config.read_text()
+        shell = Shell(tmp_path, {"FASTKV_ENDPOINTS": node.endpoint})
         node.start()
         eventually(lambda: "initial administrator" in node.log_text(), within_s=60, what="the first user")
         node.stop()
@@ -79,16 +75,13 @@ def test_the_password_of_a_single_node_without_tls_is_reset(tmp_path: Path) -> N
         begin(cluster)
         with fastkv.connect(node.endpoint, user="alice", password="found", timeout=60) as kv:
             assert kv.admin({"do": "access"})["users"]["alice"]["roles"] == ["admin"]
-    finally:
-        cluster.close()
 
 
 def test_recipes_work_with_the_documented_permissions_and_need_each(tmp_path: Path) -> None:
     table = PAGE.partition("### Permissions for recipes")[2].partition("###")[0]
     rows = re.findall(r"^\| `(\w+)`(.*?) \| (.*?) \| `(.*)` \|$", table, flags=re.MULTILINE)
     assert {row[0] for row in rows} == {"lock", "semaphore", "election", "queue", "barrier", "cache"}
-    cluster = Cluster(tmp_path, 1, extra="auth: {enabled: true}")
-    try:
+    with Cluster(tmp_path, 1, extra="auth: {enabled: true}") as cluster:
         begin(cluster)
         with fastkv.connect(cluster.endpoints, timeout=60) as first:
             first.admin({"do": "rules", "set": "user", "name": "root", "roles": ["admin"], "password": PASSWORD})
@@ -106,8 +99,6 @@ def test_recipes_work_with_the_documented_permissions_and_need_each(tmp_path: Pa
                         pytest.raises(fastkv.PermissionDenied) if omitted else contextlib.nullcontext(),
                     ):
                         use_recipe(kv, "observe" if "observe" in remark else recipe, name)
-    finally:
-        cluster.close()
 
 
 def use_recipe(kv: fastkv.Client, recipe: str, name: str) -> None:
@@ -158,12 +149,4 @@ def begin(cluster: Cluster) -> None:
     for node in cluster:
         node.start()
     for node in cluster:
-        eventually(lambda node=node: is_ready(node), within_s=60, what=f"{node.node_id} is ready")
-
-
-def is_ready(node: Node) -> bool:
-    """What a load balancer asks, in clear text."""
-    try:
-        return bool(node.request("GET", "/readyz")[0] == 200)
-    except OSError:
-        return False
+        eventually(lambda node=node: node.request("GET", "/readyz")[0] == 200, ignoring=OSError, what="readiness")

@@ -79,18 +79,15 @@ def attributes(span: Any) -> dict[str, str]:
 
 
 def test_a_forwarded_write_is_one_trace_on_two_nodes(tmp_path: Path, collector: Collector) -> None:
-    cluster = Cluster(tmp_path, extra=CONFIG)
-    environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.url, "OTEL_BSP_SCHEDULE_DELAY": "100"}
-    try:
+    with Cluster(tmp_path, extra=CONFIG) as cluster:
+        environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.url, "OTEL_BSP_SCHEDULE_DELAY": "100"}
         for node in cluster:
             node.start(environment=environment)
         leader = cluster.leader()
         follower = cluster.followers()[0]
         headers = {"traceparent": f"00-{TRACE_ID}-{PARENT_ID}-01"}
         assert follower.request("PUT", "/kv/a", b"v", headers)[0] in (200, 201)
-        spans = eventually(
-            lambda: found if len(found := collector.of(TRACE_ID)) == 2 else None, within_s=WITHIN_S, what="both spans"
-        )
+        spans = eventually(lambda: found if len(found := collector.of(TRACE_ID)) == 2 else None, what="both spans")
         entered, entry = spans["PUT put"]
         carried, carried_out = spans["carry out"]
         assert (entered, carried) == (follower.node_id, leader.node_id)
@@ -105,8 +102,6 @@ def test_a_forwarded_write_is_one_trace_on_two_nodes(tmp_path: Path, collector: 
         leader.get("a")
         assert leader.stop() == 0
         assert len(collector.spans) > before
-    finally:
-        cluster.close()
 
 
 @pytest.mark.parametrize("hangs", [False, True])
@@ -144,7 +139,6 @@ def test_without_the_extra_it_says_what_to_install(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1, extra=CONFIG)
     node: Node = cluster.nodes["node-1"]
     node.start(environment={"PYTHONPATH": os.pathsep.join([str(tmp_path), os.environ.get("PYTHONPATH", "")])})
-    assert node.process is not None
-    assert node.process.wait(60) == 1
+    assert node.exit_status() == 1
     assert "pip install 'fastkv-raft[otel]'" in node.log_text()
     assert "Traceback" not in node.log_text()

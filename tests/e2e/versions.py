@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.fixtures.release import FIRST, PREVIOUS
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.cluster import Cluster, eventually
 
 SPOKEN = {FIRST: 1, "9a73eff": 2, PREVIOUS: 8}
 """The newest version of the protocol that each of them speaks."""
@@ -19,21 +19,14 @@ def held(release: str) -> dict[str, str]:
 
 def cluster_versions(cluster: Cluster) -> set[int]:
     """What the nodes take for their cluster's version."""
-
-    def answered(node: Node) -> int:
-        return int(node.status().get("protocol_version", 0))
-
-    return {
-        eventually(lambda node=node: answered(node), within_s=WITHIN_S, what=f"{node.node_id} to answer")
-        for node in cluster
-    }
+    return {eventually(node.status, within_s=WITHIN_S)["protocol_version"] for node in cluster}
 
 
 def until_agreed(cluster: Cluster) -> dict[str, Any]:
     """All nodes have applied the same and have the same state; what they say of it."""
 
     def agreed() -> dict[str, Any] | None:
-        said = [node.request("GET", "/health")[1] for node in cluster]
+        said = [node.health() for node in cluster]
         states = {tuple(health[name] for name in ("applied_index", "revision", "state_hash")) for health in said}
         return said[0] if len(states) == 1 else None
 

@@ -9,19 +9,19 @@ stay in the page cache, so power loss is tested elsewhere.
 from __future__ import annotations
 
 import argparse
-import http.client
 import json
 import random
 import shutil
 import sys
 import tempfile
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from fastkv.chaos.node import NO_RESPONSE
+from fastkv.chaos.polling import WaitTimeoutError
 from tests.faults.injection import Place, Point, killing, places, watching
 from tests.faults.journal import DEADLINE_S, Journal, settled
 from tests.framework.cluster import Cluster, Node, eventually
@@ -54,42 +54,30 @@ class Outcome:
         return self.status != 0
 
 
-@contextmanager
-def cluster_in(directory: Path, nodes: int, ports: Sequence[int] | None = None) -> Iterator[Cluster]:
-    """Yield a cluster whose nodes are not yet started, and kill them at the end."""
-    cluster = Cluster(directory, nodes, extra=SETTINGS, ports=ports)
-    try:
-        yield cluster
-    finally:
-        cluster.close()
+def cluster_in(directory: Path, nodes: int, ports: Sequence[int] | None = None) -> Cluster:
+    return Cluster(directory, nodes, extra=SETTINGS, ports=ports)
 
 
 def write_until_exit(victim: Node, asked: Node, journal: Journal, count: int = WRITES) -> None:
     """Write through `asked` until `victim` exits or `count` writes are acknowledged."""
-    deadline = time.monotonic() + DEADLINE_S
-    before = len(journal.acknowledged)
-    while victim.running and len(journal.acknowledged) < before + count and time.monotonic() < deadline:
-        if not journal.write(asked):
-            time.sleep(0.01)        # not ready yet
+    wanted = len(journal.acknowledged) + count
 
+    def is_done() -> bool:
+        while victim.running and len(journal.acknowledged) < wanted:
+            if journal.write(asked) not in (200, 201):
+                return False
+        return True
 
-def ended(victim: Node) -> int:
-    """Return the victim's exit status, after stopping it cleanly if it is still running."""
-    assert victim.process is not None
-    if victim.running:
-        victim.process.terminate()
-    return victim.process.wait(timeout=DEADLINE_S)
+    with suppress(WaitTimeoutError):
+        eventually(is_done, within_s=DEADLINE_S)
 
 
 def leads(node: Node) -> bool:
     """Return whether a node leads, and request a transfer to it if not. Snapshots are fetched from followers."""
     if node.status().get("is_leader"):
         return True
-    try:
-        body = json.dumps({"to": node.node_id}).encode()
-        node.request("POST", "/cluster/leader", body, {"Content-Type": "application/json"})
-    except (OSError, http.client.HTTPException):
-        time.sleep(0.01)        # not ready yet
+    with suppress(*NO_RESPONSE):
+        node.request("POST", "/cluster/leader", {"to": node.node_id})
     return False
 
 
@@ -112,7 +100,7 @@ class Single:
             journal = Journal("run")
             node.start(wrap=wrap)
             write_until_exit(node, node, journal, self.writes)
-            status = ended(node)
+            status = node.stop()
             acknowledged = len(journal.acknowledged)
             assert status or acknowledged >= self.writes, "it neither ended nor served"
             node.start()
@@ -160,7 +148,7 @@ class Pair(Single):
             other.start()
             victim.start(wrap=wrap)
             write_until_exit(victim, other, journal)
-            status = ended(victim)
+            status = victim.stop()
             acknowledged = len(journal.acknowledged)
             assert status or acknowledged >= WRITES, "it neither ended nor served"
             other.kill()
@@ -225,7 +213,7 @@ class Receiver(Single):
                 lambda: not victim.running or self.caught_up(receiver, before["kept"]),
                 within_s=DEADLINE_S, what="the snapshot, or the death of the victim",
             )  # fmt: skip
-            status = ended(victim)
+            status = victim.stop()
             victim.start()
             eventually(lambda: self.caught_up(receiver, before["kept"]), within_s=DEADLINE_S, what="the snapshot")
             for number, kept in enumerate(before["kept"]):
@@ -242,7 +230,7 @@ class Receiver(Single):
         last = max(number for number, there in enumerate(kept) if there)
         try:
             return node.get(f"before/{last:05}", "?consistency=stale")[0] == 200
-        except (OSError, http.client.HTTPException):
+        except NO_RESPONSE:
             return False
 
 

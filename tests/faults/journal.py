@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import http.client
 from dataclasses import dataclass, field
 from typing import Any
 
+from fastkv.chaos.node import NO_RESPONSE
 from tests.framework.cluster import Node, eventually
 
 DEADLINE_S = 60.0
@@ -41,7 +41,7 @@ class Journal:
         self.writes.append(write)
         try:
             status, answer = node.put(write.key, write.value)
-        except (OSError, http.client.HTTPException):
+        except NO_RESPONSE:
             return 0
         if status in (200, 201):
             write.revision = int(answer["revision"])
@@ -79,7 +79,7 @@ def settled(node: Node, key: str, query: str = "") -> tuple[int, Any]:
     def asked() -> tuple[int, Any] | None:
         try:
             status, answer = node.get(key, query)
-        except (OSError, http.client.HTTPException):
+        except NO_RESPONSE:
             assert node.running, f"{node.node_id} has ended; see {node.log_path}"
             return None
         return (status, answer) if status in (200, 404) else None

@@ -8,15 +8,13 @@ nodes' stores must have equal hashes. Nothing depends on which node leads or on 
 from __future__ import annotations
 
 import random
-import time
-from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
 import fastkv
+from fastkv.chaos.polling import WaitTimeoutError
 from tests.e2e.background import Background
 from tests.faults import component_runs
 from tests.faults.lossy_disk import Kind, Loss
@@ -69,37 +67,14 @@ def value_of(key: str) -> str:
     return f"{key} " * (len(key) + 13 * int(key[-2:]))
 
 
-class LossyCluster:
-    """Nodes on lossy disks. The context manager always stops the nodes and unmounts the disks."""
+class LossyCluster(Cluster):
+    """Nodes on lossy disks, which are unmounted on exit."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
-        self._stack = ExitStack()
+        super().__init__(directory, nodes, extra=SETTINGS)
         with ExitStack() as stack:
-            self.cluster = Cluster(directory, nodes, extra=SETTINGS)
-            self.disks = {
-                node.node_id: stack.enter_context(LossyMount(directory / "data", node.node_id)) for node in self.cluster
-            }
-            stack.callback(self.cluster.close)
-            self._stack = stack.pop_all()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._stack.close()
-
-    @property
-    def nodes(self) -> list[Node]:
-        """All nodes."""
-        return list(self.cluster)
-
-    def start(self) -> None:
-        """Start all nodes and wait for a leader."""
-        for node in self.nodes:
-            node.start()
-        self.cluster.leader(within_s=DEADLINE_S)
+            self.disks = {name: stack.enter_context(LossyMount(directory / "data", name)) for name in self.nodes}
+            self.cleanup.push(stack.pop_all())
 
     def lose_power(self, victims: list[Node], loss: Loss, seed: int) -> None:
         """Cut the power of these nodes' disks unless it is already off, kill the nodes, and remount."""
@@ -115,8 +90,8 @@ class LossyCluster:
         metas: list[Any] = []
 
         def agree() -> bool:
-            metas[:] = [run_in_process(component_runs.store_meta, node.data_path / "store")[0] for node in self.nodes]
-            applied = {health(node).get("applied_index") for node in self.nodes}
+            metas[:] = [run_in_process(component_runs.store_meta, node.data_path / "store")[0] for node in self]
+            applied = {node.health().get("applied_index") for node in self}
             return all(metas) and {meta[0][0] for meta in metas} == applied and len(applied) == 1
 
         eventually(agree, within_s=DEADLINE_S, what="checkpoints of the same state on all nodes")
@@ -125,46 +100,24 @@ class LossyCluster:
         return list(metas[0][0])
 
 
-def health(node: Node) -> dict[str, Any]:
-    """Return the body of GET /health, or an empty dictionary if the node does not respond."""
-    try:
-        answer = node.request("GET", "/health", timeout_s=5)[1]
-    except (OSError, ValueError):
-        return {}
-    return answer if isinstance(answer, dict) else {}
-
-
 def lost(endpoints: str, acknowledged: list[str]) -> list[str]:
     """Return the keys of the acknowledged writes that are missing."""
-    deadline = time.monotonic() + DEADLINE_S
-    missing = []
-    with fastkv.connect(endpoints, timeout=10) as client:
-        for key in acknowledged:
-            while True:
-                try:
-                    value = client.get(key).value
-                except fastkv.FastKVError:
-                    if time.monotonic() > deadline:
-                        raise
-                    continue
-                break
-            if value != value_of(key).encode():
-                missing.append(key)
-    return missing
+    with fastkv.connect(endpoints, timeout=DEADLINE_S) as client:
+        return [key for key in acknowledged if client.get(key).value != value_of(key).encode()]
 
 
 def node_round(seed: int, lossy: LossyCluster, cuts: int = 3) -> Outcome:
     """Cut the power several times under load, the last time on all nodes, and return what was lost."""
     rng, outcome = random.Random(seed), Outcome()
     lossy.start()
-    with Writers(lossy.cluster.endpoints) as writers:
+    with Writers(lossy.endpoints) as writers:
         writers.until(50)
         for _ in range(cuts - 1):
-            _cut(rng, lossy, lossy.nodes if rng.random() < 0.2 else [rng.choice(lossy.nodes)], writers, outcome)
-        _cut(rng, lossy, lossy.nodes, writers, outcome)
+            _cut(rng, lossy, list(lossy) if rng.random() < 0.2 else [rng.choice(list(lossy))], writers, outcome)
+        _cut(rng, lossy, list(lossy), writers, outcome)
     outcome.promised = len(writers.acknowledged)
-    lossy.cluster.leader(within_s=DEADLINE_S)
-    outcome.wrong += lost(lossy.cluster.endpoints, writers.acknowledged)
+    lossy.leader(within_s=DEADLINE_S)
+    outcome.wrong += lost(lossy.endpoints, writers.acknowledged)
     outcome.events.append(f"in the end: {lossy.until_all_agree()}")
     return outcome
 
@@ -187,7 +140,8 @@ def _cut(
     else:
         for node in victims:
             lossy.disks[node.node_id].arm_cut(at, loss, seed, kinds)
-    _wait_for(lambda: any(lossy.disks[node.node_id].changes()["off"] for node in victims))
+    with suppress(WaitTimeoutError):        # it depends on what the nodes happen to write
+        eventually(lambda: any(lossy.disks[node.node_id].changes()["off"] for node in victims), within_s=5)
     lossy.lose_power(victims, loss, seed)
     outcome.cuts += len(victims)
     for node in victims:
@@ -197,14 +151,7 @@ def _cut(
         eventually(lambda node=node: _is_well(node), within_s=DEADLINE_S, what=f"{node.node_id} to be there again")  # type: ignore[misc]
 
 
-def _wait_for(come: Callable[[], object]) -> None:
-    """Wait a limited time for a condition that depends on what the nodes happen to write."""
-    deadline = time.monotonic() + 5
-    while not come() and time.monotonic() < deadline:
-        time.sleep(0.01)
-
-
 def _is_well(node: Node) -> bool:
     """Return whether the node has a leader. Fail if it has exited."""
     assert node.running, f"{node.node_id} has ended: {node.log_text()[-1500:]}"
-    return bool(health(node).get("leader"))
+    return bool(node.health().get("leader"))

@@ -182,14 +182,12 @@ def test_corrupt_data_is_rejected(stopped: Stopped, tmp_path: Path, name: str) -
     node, said = started(stopped, tmp_path, (LOG if part == "log" else STORE)[kind], seed=len(name))
     try:
         assert not node.running, "it serves"
-        assert node.process is not None
         assert node.process.returncode == REFUSED, said
         assert "fastkv check" in said
         assert "fastkv repair" in said
         assert "Traceback" not in said
     finally:
-        if node.running:
-            node.kill()
+        node.kill()
 
 
 @pytest.mark.parametrize("name", HARMLESS)
@@ -199,8 +197,7 @@ def test_corruption_of_unused_data_is_harmless(stopped: Stopped, tmp_path: Path,
         assert node.running, said
         has_all(node, stopped.acknowledged)
     finally:
-        if node.running:
-            node.kill()
+        node.kill()
 
 
 def test_losing_the_last_unacknowledged_byte_is_harmless(stopped: Stopped, tmp_path: Path) -> None:

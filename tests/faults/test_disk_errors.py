@@ -83,7 +83,6 @@ def single(tmp_path: Path) -> Iterator[tuple[Node, Journal]]:
 def faulty(
     node: Node, kind: Kind, error: int, output: Path, times: int | None = None
 ) -> AbstractContextManager[None]:
-    assert node.process is not None
     files = [node.data_path / name for name in kind.files]
     return failing(node.process, kind.calls, files, error, output, times=times)
 
@@ -100,7 +99,6 @@ def test_a_fatal_disk_error_stops_the_node_and_is_not_retried(
             lambda: journal.write(node) == 0 and not node.running,
             within_s=DEADLINE_S, what="the end of a node whose disk fails",
         )  # fmt: skip
-    assert node.process is not None
     assert node.process.returncode == EXIT_BROKEN, node.log_text()[-2000:]
     assert len(injected(output)) == 1, "what failed is not tried again"
     node.start()
@@ -185,7 +183,6 @@ def test_the_cluster_survives_a_log_failure_on_one_node(
             eventually(lambda: journal.write(other) in (200, 201), within_s=DEADLINE_S, what="one more")
         if error == errno.EIO:
             eventually(lambda: not victim.running, within_s=DEADLINE_S, what="the end of the node whose disk failed")
-            assert victim.process is not None
             assert victim.process.returncode == EXIT_BROKEN
         else:
             # A node may still accept a write just after its disk has filled up, so that alone shows no recovery.

@@ -5,7 +5,6 @@ The disk is a 32 MiB file system on a loop device, so that ENOSPC comes from the
 
 from __future__ import annotations
 
-import http.client
 import json
 import os
 import shutil
@@ -80,10 +79,9 @@ def test_a_disk_that_writes_fill_refuses_more_and_recovers(disk: Path, settings:
     """Filled by writes alone but for some ballast, which then goes; in between, a restart on the full disk."""
     ballast = disk / "ballast"
     ballast.write_bytes(bytes(8 << 20))
-    cluster = Cluster(disk, 1, extra=settings)
-    (node,) = cluster
-    journal = Journal("run", value_bytes=60_000)
-    try:
+    with Cluster(disk, 1, extra=settings) as cluster:
+        (node,) = cluster
+        journal = Journal("run", value_bytes=60_000)
         node.start()
         cluster.leader(within_s=DEADLINE_S)
         eventually(lambda: refused(node, journal), within_s=DEADLINE_S, what="a write that is refused")
@@ -104,16 +102,13 @@ def test_a_disk_that_writes_fill_refuses_more_and_recovers(disk: Path, settings:
         assert node.stop() == 0
         node.start()
         journal.check_and_write(node)
-    finally:
-        cluster.close()
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_full_disk_of_one_node_of_three(tmp_path: Path, disk: Path, role: str) -> None:
     """What its votes need of the log waits for room, and ends nothing."""
-    cluster = Cluster(tmp_path, 3, extra=SETTINGS)
-    journal = Journal("run", value_bytes=30_000)
-    try:
+    with Cluster(tmp_path, 3, extra=SETTINGS) as cluster:
+        journal = Journal("run", value_bytes=30_000)
         first, second, _ = cluster
         victim, other = (first, second) if role == "leader" else (second, first)
         victim.data_path.parent.mkdir()
@@ -136,8 +131,6 @@ def test_a_full_disk_of_one_node_of_three(tmp_path: Path, disk: Path, role: str)
         for node in cluster:
             journal.check_and_write(node)
         assert victim.stop() == 0
-    finally:
-        cluster.close()
 
 
 def test_lack_of_space_for_a_snapshot_is_reported_and_recoverable(tmp_path: Path, disk: Path) -> None:
@@ -158,11 +151,7 @@ def test_lack_of_space_for_a_snapshot_is_reported_and_recoverable(tmp_path: Path
 
         def says_so() -> bool:
             assert receiver.running, f"a full disk has ended it: {receiver.log_text()[-2000:]}"
-            try:
-                _, health = receiver.request("GET", "/health")
-            except (OSError, http.client.HTTPException):
-                return False
-            return any("snapshot" in problem and "No space" in problem for problem in health["problems"])
+            return any("snapshot" in each and "No space" in each for each in receiver.health().get("problems", ()))
 
         eventually(says_so, within_s=DEADLINE_S, what="word of the want of room")
         (disk / "ballast").unlink()
@@ -176,19 +165,15 @@ def test_lack_of_space_for_a_snapshot_is_reported_and_recoverable(tmp_path: Path
 @pytest.mark.sample
 def test_a_limit_on_the_size_of_files_is_a_full_disk(tmp_path: Path) -> None:
     """Of 400 kB: the store's file may not grow beyond it. The limit is lifted while the node runs."""
-    cluster = Cluster(tmp_path, 1, extra=SETTINGS)
-    (node,) = cluster
-    journal = Journal("run")
-    try:
+    with Cluster(tmp_path, 1, extra=SETTINGS) as cluster:
+        (node,) = cluster
+        journal = Journal("run")
         node.start(wrap=("prlimit", "--fsize=400000:unlimited"))
         cluster.leader(within_s=DEADLINE_S)
         eventually(lambda: refused(node, journal), within_s=DEADLINE_S, what="a write that is refused")
         reads_continue(node, journal)
-        assert node.process is not None
         run("prlimit", f"--pid={node.process.pid}", "--fsize=unlimited:unlimited")
         journal.check_and_write(node)
         assert node.stop() == 0
         node.start()
         journal.check_and_write(node)
-    finally:
-        cluster.close()

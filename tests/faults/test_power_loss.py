@@ -45,11 +45,11 @@ def test_acknowledged_writes_are_lost_if_syncs_lie(lossy: Callable[[int], LossyC
     started.start()
     for disk in started.disks.values():
         disk.lie()
-    with Writers(started.cluster.endpoints) as writers:
+    with Writers(started.endpoints) as writers:
         writers.until(50)
-        started.lose_power(started.nodes, Loss.ALL, 0)
+        started.lose_power(list(started), Loss.ALL, 0)
     started.start()
-    missing = lost(started.cluster.endpoints, writers.acknowledged)
+    missing = lost(started.endpoints, writers.acknowledged)
     assert len(missing) >= 50
     assert set(missing) <= set(writers.acknowledged)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -31,10 +30,6 @@ def wait_until_ready(node: Node) -> None:
     eventually(lambda: node.listens() and node.request("GET", "/readyz")[0] == 200, within_s=WITHIN_S, what="readiness")
 
 
-def problems(node: Node) -> str:
-    return "; ".join(node.request("GET", "/health")[1]["problems"])
-
-
 def test_a_restarted_follower_is_ready_only_with_the_last_key(cluster: Cluster) -> None:
     leader, (follower, _) = cluster.leader(), cluster.followers()
     follower.kill()
@@ -50,8 +45,8 @@ def test_a_restarted_follower_is_ready_only_with_the_last_key(cluster: Cluster) 
 def test_a_one_way_link_is_reported_until_it_works_again(cluster: Cluster) -> None:
     mute, other = cluster.followers()
     cluster.network.set_between([mute], [other], BLOCKED)
-    eventually(lambda: f"cannot send to {other.node_id}" in problems(mute), within_s=WITHIN_S, what="the problem")
-    assert mute.request("GET", "/health")[1]["one_way_links"] == [other.node_id]
+    eventually(lambda: f"cannot send to {other.node_id}" in mute.problems(), within_s=WITHIN_S, what="the problem")
+    assert mute.health()["one_way_links"] == [other.node_id]
     assert Scrape(mute).labelled("peer_link_one_way", "peer") == {other.node_id: 1, cluster.leader().node_id: 0}
     wait_until_ready(mute)
     command = [sys.executable, "-m", "fastkv", "inspect", "status", "--endpoints", cluster.endpoints]
@@ -59,16 +54,16 @@ def test_a_one_way_link_is_reported_until_it_works_again(cluster: Cluster) -> No
     assert result.returncode == 1
     assert f"{mute.node_id}: one-way link" in result.stdout
     cluster.network.set_between([mute], [other], PASS)
-    eventually(lambda: not problems(mute), within_s=WITHIN_S, what="the end of the problem")
+    eventually(lambda: not mute.problems(), within_s=WITHIN_S, what="the end of the problem")
 
 
 def test_a_follower_at_an_address_that_the_cluster_does_not_accept_is_not_ready(tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path)) as cluster:
+    with Cluster(tmp_path) as cluster:
         moved = cluster.nodes["node-3"]
         (moved.raft_port,) = free_ports(1)
         for node in cluster:
             node.start()
         cluster.leader()
-        eventually(lambda: "has not caught up" in problems(moved), within_s=WITHIN_S, what="the problem")
+        eventually(lambda: "has not caught up" in moved.problems(), within_s=WITHIN_S, what="the problem")
         status, answer = moved.request("GET", "/readyz")
         assert (status, answer["failed"]) == (503, ["caught_up"])

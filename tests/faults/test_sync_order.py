@@ -31,10 +31,9 @@ DROPPED = 12
 def traced(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, dict[str, list[trace.Call]]]:
     """The directory, the first leader and the calls of three nodes that elect, write, roll, and elect again."""
     directory = tmp_path_factory.mktemp("traced")
-    cluster = Cluster(directory, extra=PATIENT)
-    outputs = {node.node_id: directory / f"{node.node_id}.strace" for node in cluster}
-    journal = Journal("run")
-    try:
+    with Cluster(directory, extra=PATIENT) as cluster:
+        outputs = {node.node_id: directory / f"{node.node_id}.strace" for node in cluster}
+        journal = Journal("run")
         for node in cluster:
             node.start(wrap=trace.wrapping(outputs[node.node_id], *TRACED))
         leader = cluster.leader(within_s=DEADLINE_S)
@@ -52,8 +51,6 @@ def traced(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, dict[st
         eventually(lambda: journal.write(rest[0]) == 201, within_s=DEADLINE_S, what="a write with the new leader")
         for node in rest:
             node.stop()
-    finally:
-        cluster.close()
     for output in outputs.values():
         eventually(lambda output=output: "+++ " in output.read_text()[-200:], within_s=DEADLINE_S, what="its end")
     return directory, leader.node_id, {name: trace.calls(output) for name, output in outputs.items()}

@@ -9,6 +9,7 @@ from collections.abc import Callable
 import pytest
 import uvloop
 
+from fastkv.chaos.polling import eventually
 from fastkv.net.resolver import Resolver, system_lookup
 from tests.net.name_server import PATIENT_S, Server
 from tests.server.peers import Events, Peer
@@ -105,7 +106,7 @@ def test_a_link_follows_a_name_to_another_address() -> None:
         links = events.links(port, host="kvstore-node-2", names=Resolver(server.lookup))
         links.start()
         try:
-            await asyncio.to_thread(until, lambda: len(server.asked) >= 2)     # not there yet, and asked again
+            await asyncio.to_thread(eventually, lambda: len(server.asked) >= 2)     # not there yet, and asked again
             server.table["kvstore-node-2"] = ["127.0.0.1"]
             assert await events.next() == "b linked"
             server.table["kvstore-node-2"] = ["127.0.0.2"]
@@ -135,9 +136,3 @@ def test_a_link_tries_each_address_of_a_name() -> None:
             peer.server.close()
 
     uvloop.run(main())
-
-
-def until(probe: Callable[[], bool]) -> None:
-    from tests.framework.cluster import eventually
-
-    eventually(probe, within_s=PATIENT_S, what="the name is asked for again")

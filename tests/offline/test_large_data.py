@@ -51,7 +51,7 @@ def write_data(cluster: Cluster) -> dict[str, Any]:
             call("XADD", "stream", "*", *cells)
             call("SADD", "set", *cells)
             call("ZADD", "zset", *(each for cell in cells for each in (number, cell)))
-    state: dict[str, Any] = node.request("GET", "/health")[1]
+    state: dict[str, Any] = node.health()
     return state
 
 
@@ -146,11 +146,10 @@ def test_inspect_raft(lost: Lost) -> None:
 
 @pytest.mark.parametrize("segment_mib", [64, 256])
 def test_a_lack_of_memory_is_not_taken_for_corruption(tmp_path: Path, segment_mib: int) -> None:
-    with running_cluster(tmp_path, 1, extra=f"storage: {{segment_bytes: {segment_mib * MIB}}}") as cluster:
-        (node,) = cluster
-        with raw_redis(node) as call:
-            for number in range(100):
-                call("SET", number, bytes(MIB))
+    settings = {"storage": {"segment_bytes": segment_mib * MIB}}
+    with running_cluster(tmp_path, 1, settings=settings) as (node,), raw_redis(node) as call:
+        for number in range(100):
+            call("SET", number, bytes(MIB))
     _, shown = run_limited("repair", node.data_path, "--yes", status=1, heap_bytes=192 * MIB)
     assert "out of memory while checking the log" in shown
     assert examine(node.data_path)["whole"]

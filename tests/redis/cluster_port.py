@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import redis
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.leadership import transfer_leadership
 from tests.framework.cluster import Cluster, Node, eventually
 
 HOST = "127.0.0.1"
@@ -23,7 +22,7 @@ def serving(
     directory: Path, variables: Mapping[str, Mapping[str, str]] = {}, *, extra: str = "", addresses: int = 3
 ) -> Iterator[tuple[Cluster, Ports]]:
     """Start the nodes, and wait until they agree on that many `addresses`. `variables` are by node ID."""
-    with closing(Cluster(directory, extra=extra)) as cluster:
+    with Cluster(directory, extra=extra) as cluster:
         ports = dict(zip(cluster.nodes, free_ports(3), strict=True))
         for name, node in cluster.nodes.items():
             node.start(environment={"KV_REDIS_CLUSTER_PORT": str(ports[name]), **variables.get(name, {})})
@@ -51,7 +50,7 @@ def leading_primary(cluster: Cluster, ports: Ports) -> Node:
     """Return the primary, after making it the leader if an election has separated the two."""
     (_, port), *_ = _wait_for_agreement(ports, len(ports))
     (primary,) = (node for node in cluster if ports[node.node_id] == port)
-    transfer_leadership(cluster, primary)
+    cluster.transfer_leadership(primary)
     return primary
 
 

@@ -14,8 +14,6 @@ from redis.cache import CacheConfig
 
 import fastkv
 from tests.api.redis.client import Client
-from tests.e2e.leadership import transfer_leadership
-from tests.e2e.scrape import metric
 from tests.fixtures import checkouts, features
 from tests.framework.cluster import Cluster, eventually, paused, running_cluster
 from tests.redis.queues.cluster import queue_cluster
@@ -184,7 +182,7 @@ def test_a_snapshot_invalidates_each_key(tmp_path):
                     if number == 200:
                         needed = [max(node.data_path.glob("wal/*.wal")) for node in (leader, other)]
                 eventually(lambda: not any(path.exists() for path in needed), within_s=60, what="compacted logs")
-            eventually(lambda: metric(own, "snapshots_installed_total"), within_s=60, what="a snapshot")
+            eventually(lambda: own.metric("snapshots_installed_total"), within_s=60, what="a snapshot")
 
         def scenario():
             with connected(own, "CLIENT TRACKING ON") as client:
@@ -203,7 +201,7 @@ def test_a_snapshot_invalidates_each_key(tmp_path):
 @pytest.mark.timeout(1800)
 @pytest.mark.xdist_group("releases")
 def test_a_cache_works_beside_a_release_without_footprints(tmp_path):
-    with closing(Cluster(tmp_path, 2)) as cluster:
+    with Cluster(tmp_path, 2) as cluster:
         old, new = cluster
         checkouts.start(old, checkouts.build("b2c1df73"))
         new.start()
@@ -221,7 +219,7 @@ def test_a_cache_works_beside_a_release_without_footprints(tmp_path):
                 assert writer.replies("DBSIZE") == [0]
 
         for leader in (old, new):
-            transfer_leadership(cluster, leader)
+            cluster.transfer_leadership(leader)
             scenario()
 
 

@@ -23,4 +23,4 @@ def test_a_follower_reads_while_fields_keep_expiring_and_the_leader_dies(tmp_pat
                 leader.kill()
         assert lengths == sorted(lengths, reverse=True), "no field reappears"
         call("HSETEX", "unread", "PX", 1500, "FIELDS", 1, "f", "v")
-        eventually(lambda: follower.request("GET", "/health")[1]["keys"] == 0, within_s=60, what="an idle expiry")
+        eventually(lambda: follower.health()["keys"] == 0, within_s=60, what="an idle expiry")

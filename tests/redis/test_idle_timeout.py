@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -27,7 +27,7 @@ def test_only_idle_clients_are_closed_on_every_node(tmp_path: Path) -> None:
         assert active.ping()
         return {each["name"] for each in admin.client_list()} - {""}
 
-    with closing(Cluster(tmp_path, 2, extra="server: {redis_timeout_s: 5min}")) as cluster, ExitStack() as stack:
+    with Cluster(tmp_path, 2, extra="server: {redis_timeout_s: 5min}") as cluster, ExitStack() as stack:
         first, second = cluster
         first.start()
         second.start(environment={"KV_REDIS_TIMEOUT": "0"})

@@ -9,9 +9,14 @@ from pathlib import Path
 import pytest
 import redis
 
-from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restored_cluster, save
-from tests.framework.cluster import START_TIMEOUT_S, Cluster, Node, eventually, paused, running_cluster
+from tests.framework.cluster import (
+    Cluster,
+    Node,
+    eventually,
+    paused,
+    running_cluster,
+)
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -22,10 +27,6 @@ JOBS = [b"a", b"b", b"c"]
 def started(directory: Path, *, recovery: bool) -> Iterator[Cluster]:
     extra = f"server:\n  redis_pop_recovery: {recovery}\nlimits:\n  request_timeout_ms: 30000\n"
     with running_cluster(directory, extra=extra) as cluster:
-        eventually(
-            lambda: all(node.status().get("protocol_version") == PROTOCOL_VERSION for node in cluster),
-            within_s=START_TIMEOUT_S, what="the newest protocol version",
-        )  # fmt: skip
         yield cluster
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import threading
@@ -46,7 +45,7 @@ class Deployment:
     """Three nodes with Sentinel ports."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self.name = cluster, f"test-{cluster.directory.name}"
+        self.cluster, self.name = cluster, cluster.name
         self.sentinels = {node: (HOST, port) for node, port in zip(cluster, free_ports(3), strict=True)}
         self.start(*cluster)
 
@@ -81,15 +80,10 @@ class Deployment:
     def others(self, node: Node) -> list[Node]:
         return [each for each in self.cluster if each is not node]
 
-    def elect(self, node: Node) -> None:
-        if self.cluster.leader() is not node:
-            assert node.request("POST", "/cluster/leader", json.dumps({"to": node.node_id}).encode())[0] == 200
-        assert self.cluster.leader() is node
-
 
 @pytest.fixture(scope="module")
 def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
-    with closing(Cluster(tmp_path_factory.mktemp("sentinels"), extra="raft: {election_timeout_ms: 1000}")) as cluster:
+    with Cluster(tmp_path_factory.mktemp("sentinels"), extra="raft: {election_timeout_ms: 1000}") as cluster:
         yield Deployment(cluster)
 
 
@@ -199,7 +193,7 @@ def test_an_election_moves_no_client_but_an_operator_can(deployment: Deployment)
     with listening(deployment.sentinels[follower]) as until, listening(data_port(leader), "PSUBSCRIBE +slave") as added:
         with writing(deployment.name, deployment.sentinels_from(master)) as clients:
             for node in (follower, leader):
-                deployment.elect(node)
+                deployment.cluster.transfer_leadership(node)
                 wait_for_writes(clients, 10)
         assert [client.masters for client in clients] == [[data_port(master)]] * len(clients)
         assert call(data_port(follower), "PUBLISH", "news", "not for a sentinel's subscribers") == 0
@@ -222,7 +216,7 @@ def test_an_election_moves_no_client_but_an_operator_can(deployment: Deployment)
 def test_clients_leave_a_master_that_fails(deployment: Deployment, fault: str, leads: bool) -> None:
     old = deployment.master()
     survivor = deployment.others(old)[0]
-    deployment.elect(old if leads else survivor)
+    deployment.cluster.transfer_leadership(old if leads else survivor)
     with listening(deployment.sentinels[survivor]) as until, listening(deployment.sentinels[old]) as own_events:
         with ExitStack() as stack, writing(deployment.name, deployment.sentinels_from(old)) as clients:
             {"kill": old.kill, "stop": old.stop, "freeze": lambda: stack.enter_context(paused(old))}[fault]()
@@ -241,7 +235,7 @@ def test_clients_leave_a_master_that_fails(deployment: Deployment, fault: str, l
 def test_a_lost_replica_moves_no_client_and_may_return_at_another_address(deployment: Deployment) -> None:
     master = deployment.master()
     lost = deployment.others(master)[0]
-    deployment.elect(lost)
+    deployment.cluster.transfer_leadership(lost)
     with listening(deployment.sentinels[master]) as until:
         with writing(deployment.name, deployment.sentinels_from(lost)) as clients:
             lost.kill()
@@ -274,7 +268,7 @@ def test_clients_leave_a_master_that_is_cut_off(tmp_path: Path, blocked: str) ->
 @pytest.mark.long
 def test_events_guide_a_client_through_an_upgrade_from_0_4(tmp_path: Path) -> None:
     previous = checkouts.build("b2c1df73")
-    with closing(Cluster(tmp_path)) as cluster:
+    with Cluster(tmp_path) as cluster:
         for node in cluster:
             checkouts.start(node, previous)
         cluster.leader()

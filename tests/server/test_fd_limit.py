@@ -10,12 +10,11 @@ import pytest
 
 import fastkv
 from fastkv.api.connection_limit import RESERVE
-from fastkv.chaos.ports import free_ports
 from fastkv.client.addresses import Address
 from fastkv.config import Limits, NodeConfig
 from fastkv.loadgen import runner
 from fastkv.server.fd_limit import RESERVED, raise_limit
-from tests.framework.cluster import Node, eventually
+from tests.framework.cluster import Cluster, eventually
 
 CONFIG = NodeConfig(limits=Limits(connections=10_000))
 
@@ -56,13 +55,11 @@ def test_a_low_hard_limit_bounds_the_connections_and_is_logged(
 
 @pytest.mark.e2e
 def test_a_node_with_few_files_refuses_connections_and_keeps_writing(tmp_path: Path) -> None:
-    raft_port, http_port = free_ports(2)
-    node = Node("node-1", None, http_port, raft_port, tmp_path)
-    node.start(wrap=("bash", "-c", 'ulimit -Sn 300; ulimit -Hn 400; exec "$@"', "limited"))
-    address = Address("127.0.0.1", raft_port)
     held: list[socket.socket] = []
-    try:
-        eventually(node.status, within_s=60, what="the node to answer")
+    with Cluster(tmp_path, 1, wrap=("prlimit", "--nofile=300:400")) as cluster:
+        cluster.cleanup.callback(lambda: [each.close() for each in held])
+        node = cluster.start()
+        address = Address.parse(node.endpoint)
         with fastkv.connect(str(address)) as kv:
             kv.put("before", "1")
             with pytest.raises(ConnectionError, match=r"limits\.connections"):
@@ -70,22 +67,10 @@ def test_a_node_with_few_files_refuses_connections_and_keeps_writing(tmp_path: P
             assert len(held) == (400 - RESERVED) // 2 - RESERVE - 1
             assert kv.put("after", "2") > 1
             held.pop().close()
-            eventually(lambda: _can_connect(address), within_s=60, what="room for another one")
+            eventually(lambda: runner.connect(address), ignoring=ConnectionError, what="a free slot").close()
         assert "the open file limit is 400" in node.log_text()
-    finally:
-        for each in held:
-            each.close()
-        node.kill()
 
 
 def _connect_for_ever(address: Address, held: list[socket.socket]) -> None:
     while True:
         held.append(runner.connect(address))
-
-
-def _can_connect(address: Address) -> bool:
-    try:
-        runner.connect(address).close()
-    except ConnectionError:
-        return False
-    return True

@@ -13,6 +13,7 @@ import uvloop
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
+from fastkv.chaos.polling import until
 from fastkv.raft.messages import TIMEOUT_NOW, Message
 from fastkv.server import peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink
@@ -305,9 +306,7 @@ def test_round_trips_are_measured_and_an_outstanding_reply_counts(monkeypatch: p
                 peer.heard.get_nowait()
             await asyncio.wait_for(peer.heard.get(), 30)
             overdue_s = links.round_trips_s["b"] + 10 * peer_link.PING_INTERVAL_S
-            async with asyncio.timeout(30):
-                while links.round_trips_s["b"] < overdue_s:  # noqa: ASYNC110 -- the figure grows without an event
-                    await asyncio.sleep(peer_link.PING_INTERVAL_S)
+            await until(lambda: links.round_trips_s["b"] >= overdue_s)
             assert peer.heard.empty(), "nobody is asked again before the answer"
             peer.awake = True
             peer.answer()

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from fastkv._core.redis.growth import DiskState
+from fastkv.chaos.polling import until
 from fastkv.server import reclaimer
 from fastkv.server.reclaimer import MIB, Reclaimer
 from fastkv.storage.interfaces import DiskUsage
@@ -48,9 +49,7 @@ def emptied(monkeypatch):
 
 async def until_defragmented(space):
     space.start()
-    async with asyncio.timeout(30):
-        while not space.count:  # noqa: ASYNC110
-            await asyncio.sleep(0.001)
+    await until(lambda: space.count)
     await space.close()
 
 

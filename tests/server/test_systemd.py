@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import Callable
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
 from fastkv.server import systemd
-from tests.framework.cluster import Node
+from tests.framework.cluster import Node, unconfigured_node
 
 PATIENT_S = 60
 
@@ -56,20 +55,15 @@ def test_a_missing_manager_is_logged_and_stops_nothing(
 
 
 @pytest.fixture
-def node_of(tmp_path: Path, request: pytest.FixtureRequest) -> Callable[[], Node]:
-    def made() -> Node:
-        node = Node("node-1", None, *free_ports(2), tmp_path)
-        request.addfinalizer(lambda: node.kill() if node.running else None)
-        return node
-
-    return made
+def node(tmp_path: Path) -> Iterator[Node]:
+    with unconfigured_node(tmp_path) as made:
+        yield made
 
 
 @pytest.mark.e2e
 def test_a_node_notifies_readiness_and_shutdown(
-    manager: socket.socket, tmp_path: Path, node_of: Callable[[], Node]
+    manager: socket.socket, tmp_path: Path, node: Node
 ) -> None:
-    node = node_of()
     node.start(environment={"NOTIFY_SOCKET": str(tmp_path / "notify")})
     assert manager.recv(1000) == b"READY=1\nSTATUS=serving"
     assert node.request("GET", "/livez")[0] == 200, "it listens already"
@@ -79,15 +73,13 @@ def test_a_node_notifies_readiness_and_shutdown(
 
 @pytest.mark.e2e
 def test_a_node_that_cannot_start_is_never_ready(
-    manager: socket.socket, tmp_path: Path, node_of: Callable[[], Node]
+    manager: socket.socket, tmp_path: Path, node: Node
 ) -> None:
-    node = node_of()
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", node.raft_port))
         taken.listen()
         node.start(environment={"NOTIFY_SOCKET": str(tmp_path / "notify")})
-        assert node.process is not None
-        assert node.process.wait(PATIENT_S) == 1
+        assert node.exit_status() == 1
     manager.setblocking(False)
     with pytest.raises(BlockingIOError):
         manager.recv(1000)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from fastkv.chaos.polling import eventually
 from fastkv.raft_log_types import HardState
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.archive_read import find_runs
@@ -14,14 +14,6 @@ from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, fill, opened, write
 
 DISK = 77
-
-
-def eventually(true: Callable[[], object], what: str) -> None:
-    """A thread of the archive's own works, and there is nothing to wait for."""
-    deadline = time.monotonic() + 60
-    while not true():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.005)
 
 
 class Kept:
@@ -43,7 +35,7 @@ class Kept:
     def until_closed_ones_are_there(self) -> None:
         self.offer()
         last = self.wal.durable_position >> 32
-        eventually(lambda: self.archive.next_segment == last, f"segment {last - 1} in the archive")
+        eventually(lambda: self.archive.next_segment == last, what=f"segment {last - 1} in the archive")
 
 
 @contextmanager

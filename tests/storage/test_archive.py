@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from fastkv.chaos.polling import eventually
 from fastkv.errors import BadArchive
 from fastkv.raft_log_types import HardState
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import ArchivedLog, find_runs, prune
 from fastkv.storage.wal.recovery import find_segments
-from tests.storage.archived import archived, eventually, the_run
+from tests.storage.archived import archived, the_run
 from tests.storage.logs import CLUSTER, NODE, entries_of, fill, opened, patch, run, write
 
 
@@ -40,8 +41,8 @@ def test_the_segment_that_grows_is_archived_too(tmp_path: Path) -> None:
             kept.fill(count)
             kept.offer()
             last = kept.wal.last_index
-            eventually(lambda: (the_run(root) / TIMES_FILE).exists(), "a first look")
-            eventually(lambda last=last: ArchivedLog(the_run(root), 0).last == last, f"entry {last} in the archive")  # type: ignore[misc]
+            eventually(lambda: (the_run(root) / TIMES_FILE).exists(), what="a first look")
+            eventually(lambda last=last: ArchivedLog(the_run(root), 0).last == last, what=f"entry {last}")
 
 
 def test_only_committed_entries_are_read(tmp_path: Path) -> None:
@@ -91,13 +92,13 @@ def test_an_unwritable_archive_is_reported_and_the_log_is_kept(tmp_path: Path) -
         run_directory.rename(away)
         kept.fill(60)
         kept.offer()
-        eventually(lambda: "cannot archive the log" in kept.archive.problem, "a problem")
+        eventually(lambda: "cannot archive the log" in kept.archive.problem, what="a problem")
         kept.wal.compact(kept.wal.last_index)
         assert kept.wal.first_segment <= kept.archive.next_segment
         assert kept.wal.first_index < 60, "a file that was open could still be written, and no more"
         away.rename(run_directory)
         kept.until_closed_ones_are_there()
-        eventually(lambda: not kept.archive.problem, "no problem any more")
+        eventually(lambda: not kept.archive.problem, what="no problem any more")
     read = ArchivedLog(the_run(root), 0)
     assert sorted(entries_of(read.entries(1, read.last))) == list(range(1, 91))
 

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.ports import free_ports
 from tests.api.etcd.conftest import running_etcd
 from tests.framework.cluster import Cluster
 
@@ -23,14 +23,11 @@ def etcdctl(url: str, *arguments: object) -> str:
 @contextlib.contextmanager
 def serving(cluster: Cluster) -> Iterator[list[str]]:
     """Start restored nodes with etcd ports, wait for a leader, and yield the URLs."""
-    ports = free_ports(len(cluster.nodes))
-    try:
-        for node, port in zip(cluster, ports, strict=True):
-            node.start(environment={"KV_ETCD_PORT": str(port)})
-        cluster.leader()
-        yield [f"http://{HOST}:{port}" for port in ports]
-    finally:
-        cluster.close()
+    for node in cluster:
+        (node.etcd_port,) = free_ports(1)
+    with cluster:
+        cluster.start()
+        yield [node.etcd_url for node in cluster]
 
 
 def save_snapshot(url: str, path: Path) -> Path:

@@ -8,9 +8,8 @@ import time
 from typing import NamedTuple
 
 import pytest
-import yaml
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.ports import HOST
 from fastkv.net.ca import CA_CERT, CertificateAuthority
 from tests.api.etcd.kubernetes import ApiError, EtcdTls, Kubernetes, needs_kubernetes
 from tests.framework.cluster import Cluster, eventually
@@ -43,18 +42,17 @@ class Store:
         self.tls = EtcdTls(directory / CA_CERT, client, client.with_suffix(".key"))
         files = {"ca": str(self.tls.ca), "cert": str(own), "key": str(own.with_suffix(".key"))}
         settings = {"tls": {**files, "verify_clients": True}, "limits": {"etcd_range_bytes": RANGE_BYTES}}
-        self.cluster = Cluster(directory, extra=yaml.safe_dump(settings))
-        self._ports = dict(zip(self.cluster, free_ports(3), strict=True))
-        self.urls = [f"https://{HOST}:{port}" for port in self._ports.values()]
+        self.cluster = Cluster(directory, settings=settings, etcd=True)
         for node in self.cluster:
             node.tls = ssl.create_default_context(cafile=self.tls.ca)
             node.tls.load_cert_chain(self.tls.certificate, self.tls.key)
+        self.urls = [node.etcd_url for node in self.cluster]
 
     def start(self):
         """Start the nodes that are not running, and wait until all know the leader."""
-        for node, port in self._ports.items():
+        for node in self.cluster:
             if not node.running:
-                node.start(environment={"KV_ETCD_PORT": str(port)})
+                node.start()
         self.cluster.leader()
 
 
@@ -68,11 +66,9 @@ class FirstPage(NamedTuple):
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
     nodes = Store(tmp_path_factory.mktemp("store"))
-    try:
+    with nodes.cluster:
         nodes.start()
         yield nodes
-    finally:
-        nodes.cluster.close()
 
 
 @pytest.fixture(scope="module")

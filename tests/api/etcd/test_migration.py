@@ -161,7 +161,7 @@ def test_users_and_roles_are_reported(saved, tmp_path):
 def test_options_and_versions_that_do_not_apply_are_refused(saved, tmp_path):
     cluster = new_cluster(tmp_path / "new")
     assert restore(saved.empty.path, cluster, "node-1", "--archive", str(tmp_path))[1]["code"] == "RESTORE_REFUSED"
-    cluster.config.write_text(cluster.config.read_text().replace("cluster:\n", "cluster:\n  protocol_version: 6\n"))
+    cluster.configure(cluster={"protocol_version": 6})
     assert restore(saved.empty.path, cluster, "node-1")[1]["code"] == "NEWER_VERSION"
 
 

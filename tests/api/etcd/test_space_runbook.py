@@ -17,7 +17,7 @@ from fastkv.storage.lmdb.verify import read_metas
 from tests.api.etcd.migration import etcdctl, serving
 from tests.cli.in_process import run
 from tests.e2e import redis_collections
-from tests.e2e.capacity import MIB, client, directory_bytes, fill_disk, metric, mounted, problems
+from tests.e2e.capacity import MIB, client, directory_bytes, fill_disk, mounted
 from tests.framework.cluster import Cluster, eventually
 from tests.storage.postgres.nodes import storage
 from tests.storage.postgres.server import PASSWORD
@@ -53,7 +53,7 @@ def fill(cluster, key_of, value):
                 connection.mset(batch := dict.fromkeys(itertools.islice(names, 500_000 // len(value)), value))
                 keys.extend(batch)
         assert run("snapshot", "save", "-", "--endpoints", cluster.endpoints).exit_code == 0
-        return all(problems(node) for node in cluster) and inspect_status(cluster) == 1
+        return all(node.problems() for node in cluster) and inspect_status(cluster) == 1
 
     with client(cluster.leader()) as connection:
         eventually(is_full, within_s=120, what="a full cluster")
@@ -77,7 +77,7 @@ def leave_free(node, nbytes):
 
 def spare_bytes(node):
     """Return the size of the log, and of the space that is allocated for checkpoints."""
-    return sum(directory_bytes(node.data_path / name) for name in ("wal", "store")) - metric(node, "store_bytes")
+    return sum(directory_bytes(node.data_path / name) for name in ("wal", "store")) - node.metric("store_bytes")
 
 
 def last_transaction(node):
@@ -95,7 +95,7 @@ def inspect_status(cluster):
 
 
 def free_share(node):
-    return metric(node, "disk_free_bytes") / metric(node, "disk_bytes")
+    return node.metric("disk_free_bytes") / node.metric("disk_bytes")
 
 
 def finish_runbook(cluster, urls):
@@ -106,7 +106,7 @@ def finish_runbook(cluster, urls):
     etcdctl(urls, "put", "resumed", "yes")
     assert inspect_status(cluster) == 0
     for node in cluster:
-        assert metric(node, "server_refuses_writes") == metric(node, "quotas_reached") == 0
+        assert node.metric("server_refuses_writes") == node.metric("quotas_reached") == 0
 
 
 @pytest.mark.parametrize(
@@ -138,9 +138,9 @@ def test_deletions_that_leave_some_keys_on_every_page(tmp_path, automatic):
         keys = fill(cluster, "{:08}".format, os.urandom(330))
         delete(connection, deleted := [key for key in keys if key[-1] not in "036"])
         if automatic:
-            eventually(lambda: free_share(node) > 0.4 and not problems(node), within_s=120, what="free space")
+            eventually(lambda: free_share(node) > 0.4 and not node.problems(), within_s=120, what="free space")
         finish_runbook(cluster, urls)
-        assert metric(node, "store_bytes") < 1.3 * metric(node, "live_bytes")
+        assert node.metric("store_bytes") < 1.3 * node.metric("live_bytes")
         assert connection.dbsize() == len(keys) - len(deleted) + 1
 
 
@@ -170,7 +170,7 @@ def test_a_file_with_holes_shrinks_again(tmp_path, kind, left_mib):
             eventually(lambda: node.request("DELETE", "/kv/resumed")[0] == 200, within_s=60, what="a deletion")
         delete(connection, unwanted)
         finish_runbook(cluster, urls)
-        assert metric(node, "store_bytes") < 2 * metric(node, "live_bytes")
+        assert node.metric("store_bytes") < 2 * node.metric("live_bytes")
         assert connection.dbsize() == len(keys[1::2]) + 1
         assert set(connection.mget(keys[1::200])) == {value}
 
@@ -232,7 +232,7 @@ def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monk
                 assert all(value == items[key] for key, value in zip(kept, connection.mget(kept), strict=True))
                 assert (connection.dbsize(), redis_collections.contents(call)) == (len(kept) + 1, collections)
         assert node.request("POST", "/defrag")[0] == 200
-        assert metric(node, "store_bytes") < 2 * metric(node, "live_bytes")
+        assert node.metric("store_bytes") < 2 * node.metric("live_bytes")
 
 
 def test_a_full_quota(tmp_path):

@@ -22,17 +22,12 @@ ITEMS = [b"", b"\xff\r\n", *(b"%d" % number * 30 for number in range(300))]
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     directory = tmp_path_factory.mktemp("elements")
     (directory / "admin").write_text(f"admin:{PASSWORD}\n")
-    cluster = Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n')
-    (node,) = cluster
-    node.headers = authorization("admin")
-    try:
+    with Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n') as cluster:
+        (node,) = cluster
+        node.headers = authorization("admin")
         cluster.start()
-        eventually(
-            lambda: node.request("GET", "/cluster/status")[1].get("protocol_version", 0) >= 8, within_s=60, what="8"
-        )
+        eventually(lambda: node.request("GET", "/cluster/status")[1].get("protocol_version", 0) >= 8, what="8")
         yield node
-    finally:
-        cluster.close()
 
 
 @pytest.fixture(scope="module")

@@ -245,9 +245,7 @@ def test_a_leased_key_is_not_replaced(node: Node, call: Any) -> None:
 
 @pytest.mark.long
 def test_an_older_cluster_refuses_only_the_collections(tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path, 1)) as cluster:
-        cluster.config.write_text(cluster.config.read_text().replace("cluster:", "cluster:\n  protocol_version: 7", 1))
-        cluster.start()
+    with running_cluster(tmp_path, 1, settings={"cluster": {"protocol_version": 7}}) as cluster:
         result = run(cluster.leader(), "import", "-", stdin=LONG_LIST + '{"key": "k", "value": "v"}\n')
     assert result.stdout == "1 new, 0 replaced, 0 unchanged, 1 refused\n"
     assert "collections require cluster protocol version 8" in result.stderr
@@ -258,7 +256,7 @@ def test_a_user_of_one_prefix_transfers_collections_over_tls(tmp_path: Path) -> 
     certs = tmp_path / "certs"
     CertificateAuthority.create(certs, "tests", days=1).node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
     tls = f'tls: {{ca: "{certs}/ca.crt", cert: "{certs}/nodes.crt", key: "{certs}/nodes.key"}}\n'
-    with closing(Cluster(tmp_path, 1, extra=tls)) as cluster:
+    with Cluster(tmp_path, 1, extra=tls) as cluster:
         (node,) = cluster
         node.tls = ssl.create_default_context(cafile=certs / "ca.crt")
         cluster.start()
@@ -268,7 +266,7 @@ def test_a_user_of_one_prefix_transfers_collections_over_tls(tmp_path: Path) -> 
             kv.admin({"do": "rules", "set": "role", "name": "queue", "read": ["job*", "r*"], "write": ["job*"]})
             kv.admin({"do": "rules", "set": "user", "name": "worker", "roles": ["queue"], "password": "with: a colon"})
         assert node.stop() == 0
-        cluster.config.write_text(cluster.config.read_text() + "auth: {enabled: true}\n")
+        cluster.configure(auth={"enabled": True})
         node.headers["Authorization"] = "Basic " + b64encode(b"root:root password").decode()
         cluster.start()
         ca, user = ("--ca", certs / "ca.crt"), {"FASTKV_USER": "worker", "FASTKV_PASSWORD": "with: a colon"}

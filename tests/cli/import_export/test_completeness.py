@@ -33,8 +33,7 @@ LIBRARY = b"#!lua name=billing\nredis.register_function('charge', function() end
 @pytest.fixture(scope="module")
 def own_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """A node that no other module uses, because these tests delete keys."""
-    with running_cluster(tmp_path_factory.mktemp("complete"), 1) as cluster:
-        (node,) = cluster
+    with running_cluster(tmp_path_factory.mktemp("complete"), 1) as (node,):
         wait_for_version(node, PROTOCOL_VERSION)
         yield node
 
@@ -281,8 +280,7 @@ def test_a_denied_deletion_is_reported(tmp_path: Path, redis: RealRedis, monkeyp
             kv.admin({"do": "rules", "set": "role", "name": "app", "read": ["app/*", "shared/*"], "write": ["app/*"]})
             kv.admin({"do": "rules", "set": "user", "name": "app", "roles": ["app"], "password": PASSWORD})
         node.stop()
-        with cluster.config.open("a") as config:
-            config.write("auth: {enabled: true}\n")
+        cluster.configure(auth={"enabled": True})
         node.headers["Authorization"] = "Basic " + b64encode(f"root:{PASSWORD}".encode()).decode()
         cluster.start()
         monkeypatch.setenv("FASTKV_USER", "app")

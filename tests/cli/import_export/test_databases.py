@@ -145,7 +145,7 @@ def test_an_export_warns_about_databases_beyond_a_lowered_limit(tmp_path: Path) 
         with Client(cluster.endpoints, db=4, timeout=60) as kv:
             kv.put("a", "4")
         node.stop()
-        cluster.config.write_text(cluster.config.read_text() + "limits: {databases: 4}\n")
+        cluster.configure(limits={"databases": 4})
         cluster.start()
         result = CliRunner().invoke(cli, ["export", "--endpoints", cluster.endpoints, "--timeout", "60"])
     assert "warning: database 4: not exported, because limits.databases is too low" in result.stderr

@@ -138,8 +138,7 @@ def test_a_key_that_is_written_between_the_read_and_the_write(
 
 
 def test_a_cluster_without_transactions_accepts_an_import(tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path, 1)) as cluster:
-        (node,) = cluster
+    with Cluster(tmp_path, 1) as (node,):
         node.start(environment={"KV_PROTOCOL_VERSION": "1"})
         eventually(node.listens, within_s=60, what="the node to listen")
         result = imported(node.endpoint, "".join(f"moved/{number},1\n" for number in range(200)))

@@ -283,8 +283,7 @@ def test_redis_migrates_keys_to_a_node(call: Any, follower: Node, tmp_path: Path
 
 @pytest.mark.long
 def test_a_broken_transfer_leaves_no_file(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1, extra="backup: {max_bytes_per_s: 1048576}") as cluster:
-        (node,) = cluster
+    with running_cluster(tmp_path, 1, extra="backup: {max_bytes_per_s: 1048576}") as (node,):
         with raw_redis(node) as call:
             call("SET", "key", bytes(30 << 20))
         file, partial = tmp_path / "dump.rdb", tmp_path / "dump.rdb.partial"
@@ -303,7 +302,7 @@ def test_the_backup_permission_is_required_over_tls(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
     CertificateAuthority.create(certs, "tests", days=1).node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
     tls = f'tls: {{ca: "{certs}/ca.crt", cert: "{certs}/nodes.crt", key: "{certs}/nodes.key"}}\n'
-    with closing(Cluster(tmp_path, 1, extra=tls)) as cluster:
+    with Cluster(tmp_path, 1, extra=tls) as cluster:
         (node,) = cluster
         node.tls = ssl.create_default_context(cafile=certs / "ca.crt")
         cluster.start()
@@ -315,7 +314,7 @@ def test_the_backup_permission_is_required_over_tls(tmp_path: Path) -> None:
             for name in ("admin", "reader", "saver"):
                 kv.admin({"do": "rules", "set": "user", "name": name, "roles": [name], "password": "long password"})
         assert node.stop() == 0
-        cluster.config.write_text(cluster.config.read_text() + "auth: {enabled: true}\n")
+        cluster.configure(auth={"enabled": True})
         node.headers["Authorization"] = "Basic " + b64encode(b"admin:long password").decode()
         cluster.start()
         arguments = ("", tmp_path / "dump.rdb", "--ca", certs / "ca.crt", "--json")

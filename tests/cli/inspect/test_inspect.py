@@ -35,15 +35,6 @@ def asked(cluster: Cluster, *arguments: str) -> tuple[int, Any]:
     return status, json.loads(out)
 
 
-def settled(cluster: Cluster) -> None:
-    """Every node has applied what the leader has."""
-
-    def same() -> bool:
-        return len({node.request("GET", "/health")[1]["applied_index"] for node in cluster}) == 1
-
-    eventually(same, within_s=WITHIN_S, what="equal applied indexes")
-
-
 def test_status(cluster: Cluster) -> None:
     status, view = asked(cluster, "status")
     assert (status, view["leader"]) == (0, cluster.leader().node_id)
@@ -58,7 +49,7 @@ def test_status(cluster: Cluster) -> None:
 
 
 def test_data_is_that_of_every_node(cluster: Cluster) -> None:
-    settled(cluster)
+    cluster.wait_until_equal()
     status, view = asked(cluster, "data")
     assert (status, view["agree"], view["keys"], view["behind"]) == (0, True, 31, 0)
     assert {node["keys"] for node in view["nodes"].values()} == {31}
@@ -77,7 +68,7 @@ def test_data_is_that_of_every_node(cluster: Cluster) -> None:
 
 
 def test_raft_shows_the_log_of_each_node(cluster: Cluster) -> None:
-    settled(cluster)
+    cluster.wait_until_equal()
     status, view = asked(cluster, "raft", "--limit", "5")
     assert status == 0
     assert [log["node"] for log in view["logs"]] == list(cluster.nodes)
@@ -124,12 +115,12 @@ def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
         for number in range(5):
             assert leader.put(f"k{number}", "v")[0] == 201
         victim = cluster.followers()[0]
-        checkpointed = "fastkv_checkpoint_duration_seconds_count"
-        eventually(lambda: metric(victim, "fastkv_keys") == 5, within_s=WITHIN_S, what="the keys")
+        checkpointed = "checkpoint_duration_seconds_count"
+        eventually(lambda: victim.metric("keys") == 5, within_s=WITHIN_S, what="the keys")
         for _ in range(2):      # the first checkpoint may have begun before the keys arrived
-            before = metric(victim, checkpointed)
+            before = victim.metric(checkpointed)
             assert leader.put("k0", "v")[0] == 200
-            eventually(lambda n=before: metric(victim, checkpointed) > n, within_s=WITHIN_S, what="a checkpoint")
+            eventually(lambda n=before: victim.metric(checkpointed) > n, within_s=WITHIN_S, what="a checkpoint")
         assert victim.stop() == 0
 
         status, view = asked(cluster, "status")
@@ -172,11 +163,6 @@ def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
         status, out, _ = fastkv(cluster.endpoints, "inspect", "data")
         assert status == 1
         assert "DIFFER in 1 key" in out.decode()
-
-
-def metric(node: Node, name: str) -> float:
-    text = node.request("GET", "/metrics")[1].decode()
-    return next((float(line.split()[-1]) for line in text.splitlines() if line.startswith(name)), 0.0)
 
 
 def test_an_invalid_or_locked_directory(cluster: Cluster, tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import os
 import signal
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from itertools import pairwise
 from pathlib import Path
 
@@ -29,7 +29,7 @@ class Scenario:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.name = f"test-{cluster.directory.name}"
+        self.name = cluster.name
         self.writers: dict[Row, Writer] = {}
         ports = iter(free_ports(6))
         self._ports = {node: {SENTINEL: next(ports), CLUSTER: next(ports)} for node in cluster}
@@ -72,7 +72,7 @@ class Scenario:
         leader = self.settle()
         self._survivor = next(node for node in self.cluster if node is not leader)
         self._signalled_at = time.monotonic()
-        leader.process.send_signal(FAULTS[fault])
+        leader.signal(FAULTS[fault])
         if fault == "frozen":
             os.waitid(os.P_PID, leader.process.pid, os.WSTOPPED)
         else:
@@ -95,7 +95,7 @@ class Scenario:
 @contextmanager
 def writing_clients(directory: Path, rows: Iterable[Row], *, addresses: int = 3, extra: str = "") -> Iterator[Scenario]:
     """Start a cluster and a client for each row, which gets this many addresses, beginning with the leader's."""
-    with closing(Cluster(directory, extra=extra)) as cluster, ExitStack() as stack:
+    with Cluster(directory, extra=extra) as cluster, ExitStack() as stack:
         scenario = Scenario(cluster)
         for node in cluster:
             scenario.start_node(node)

@@ -6,11 +6,11 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Self
 
+from fastkv.chaos.polling import WaitTimeoutError, eventually
 from tests.redis.queues import packages
 from tests.redis.queues.libraries import Command, Library
 
@@ -107,13 +107,16 @@ class Application:
 
     def wait_until(self, condition: Callable[[], bool], describe: Callable[[], str], every_s: float = 0.01) -> None:
         """Poll a condition. Raises ApplicationError, with the output, on timeout or if the producer exits."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not condition():
-            exited = self._producer is not None and self._producer.poll() is not None
-            if exited or time.monotonic() > deadline:
-                problem = "the producer exited" if exited else "timed out"
-                raise ApplicationError(f"{problem} while waiting for {describe()}. Output:\n{self.output()[-6000:]}")
-            time.sleep(every_s)
+
+        def holds() -> bool:
+            if not (held := condition()) and self._producer is not None and self._producer.poll() is not None:
+                raise ChildProcessError("the producer exited")
+            return held
+
+        try:
+            eventually(holds, within_s=PATIENCE_S, every_s=every_s)
+        except (ChildProcessError, WaitTimeoutError) as error:
+            raise ApplicationError(f"{error}; expected {describe()}. Output:\n{self.output()[-6000:]}") from None
 
     def _start(self, command: Command, port: int) -> subprocess.Popen[bytes]:
         with (self._directory / "output").open("ab") as output:

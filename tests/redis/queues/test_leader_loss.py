@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.e2e.leadership import transfer_leadership
 from tests.framework.cluster import Cluster, Node
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
@@ -48,7 +47,7 @@ def cluster(shared_cluster: Cluster) -> Cluster:
 def other_leader(cluster: Cluster, survivor: Node) -> Node:
     """Return the leader, after transferring leadership away from `survivor` if necessary."""
     while (leader := cluster.leader()) is survivor:
-        transfer_leadership(cluster, next(node for node in cluster if node is not survivor))
+        cluster.transfer_leadership(next(node for node in cluster if node is not survivor))
     return leader
 
 

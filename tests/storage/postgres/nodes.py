@@ -40,8 +40,7 @@ def until_shown(server: Server, nodes: Iterable[Node], wanted: dict[str, str]) -
 def refusal_of(node: Node) -> str:
     """The last words of a node that does not start."""
     node.start()
-    assert node.process is not None
-    assert node.process.wait(timeout=60) == 1
+    assert node.exit_status() == 1
     return node.log_text().splitlines()[-1]
 
 

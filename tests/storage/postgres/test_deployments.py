@@ -226,7 +226,7 @@ def test_wrong_settings_are_an_error(server: Server, wrong: dict[str, str], caus
 def test_only_a_first_start_fails_with_a_wrong_password(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with closing(Cluster(tmp_path, 1, extra=storage(server))) as cluster:
+    with Cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
         monkeypatch.setenv("KV_DB_PASSWORD", "wrong")
         assert "password authentication failed" in refusal_of(node)

@@ -45,10 +45,6 @@ def client_of(node: Node, db: int = 0) -> Any:
     return client
 
 
-def wait_for_collections(node: Node) -> None:
-    eventually(lambda: node.request("GET", "/cluster/status")[1]["protocol_version"] >= 8, within_s=60, what="v8")
-
-
 def fill(client: Any, prefix: str, items: list[bytes]) -> None:
     rng = random.Random(1)
     scores = SCORES + [rng.uniform(-1e9, 1e9) for _ in items]
@@ -112,7 +108,6 @@ def test_the_view_shows_what_redis_returns_also_after_recovery(server: Server, t
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
         with client_of(node) as client, client_of(node, 3) as other:
-            wait_for_collections(node)
             fill(client, "small:", ODD[:7])
             fill(client, "large:", many)
             fill(other, "large:", ODD)
@@ -133,7 +128,7 @@ def test_the_view_shows_what_redis_returns_also_after_recovery(server: Server, t
         assert assert_view_matches(server, node, "rebuilt") == total
         kill(server, node)
     (tmp_path / "new").mkdir()
-    with closing(Cluster(tmp_path / "new", 1, extra=storage(server))) as cluster:
+    with Cluster(tmp_path / "new", 1, extra=storage(server)) as cluster:
         (node,) = cluster
         status, answer = restore_from("node_1", cluster, "node-1")
         assert status == 0, answer
@@ -173,7 +168,6 @@ def test_an_existing_schema_gets_the_view_unless_its_name_is_taken(server: Serve
 def test_pages_are_collected_however_a_collection_loses_its_key(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster, fastkv.connect(cluster.endpoints) as kv:
         (node,) = cluster
-        wait_for_collections(node)
         with client_of(node) as client:
             for key in "put", "many", "delete", "prefix/a", "txn", "expire", "kept":
                 client.rpush(key, *ODD)

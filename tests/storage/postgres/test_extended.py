@@ -79,7 +79,7 @@ def test_every_record_is_shown_rebuilt_and_restored(server: Server, tmp_path: Pa
     assert (rebuilt.contents(), rebuilt.machine.state_hash) == (contents, state_hash)
     rebuilt.stop()
 
-    with closing(Cluster(tmp_path, 1, extra=storage(server))) as cluster:
+    with Cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
         status, answer = restore_from("node_1", cluster, "node-1")
         assert (status, answer.get("keys"), answer.get("state_hash")) == (0, USER_KEYS, f"{state_hash:016x}"), answer

@@ -54,7 +54,7 @@ def test_the_tables_follow_the_store_and_the_server_may_go_down(server: Server, 
         leader = cluster.leader()
         kv.put("while it is away", "1")
         assert kv.get("user:1").value
-        eventually(lambda: "PostgreSQL at" in str(leader.request("GET", "/health")[1]), within_s=60, what="the cause")
+        eventually(lambda: "PostgreSQL at" in str(leader.health()), within_s=60, what="the cause")
         inspected = CliRunner().invoke(cli, ["inspect", "status", "--endpoints", cluster.endpoints]).output
         assert inspected.count(" postgres ") == 3
         assert f"{leader.node_id}: PostgreSQL at" in inspected
@@ -100,9 +100,8 @@ def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, t
 
 @pytest.mark.long
 def test_a_node_restores_its_store_from_the_tables(server: Server, tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 1, extra=storage(server, segment_bytes=65536, checkpoint_wal_bytes=1 << 20))
-    node = cluster.nodes["node-1"]
-    try:
+    with Cluster(tmp_path, 1, extra=storage(server, segment_bytes=65536, checkpoint_wal_bytes=1 << 20)) as cluster:
+        node = cluster.nodes["node-1"]
         cluster.start()
         values = {f"key-{number:04}": "x" * 1000 for number in range(3000)}
         with fastkv.connect(node.endpoint, timeout=60) as kv:
@@ -124,14 +123,11 @@ def test_a_node_restores_its_store_from_the_tables(server: Server, tmp_path: Pat
         with fastkv.connect(node.endpoint, timeout=60) as kv:
             assert {item.key.decode(): item.value.decode() for item in kv.scan()} == values
         assert "store from PostgreSQL, 3000 keys" in node.log_text()
-    finally:
-        cluster.close()
 
 
 @pytest.mark.parametrize("damage", ["UPDATE node_1.kv SET value = 'edited'", "DELETE FROM node_1.about"])
 def test_the_advice_of_check_repairs_the_tables(server: Server, tmp_path: Path, damage: str) -> None:
-    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
-        (node,) = cluster
+    with running_cluster(tmp_path, 1, extra=storage(server)) as (node,):
         assert node.put("key", "1")[0] == 201
         until_shown(server, [node], {"key": "1"})
         assert node.stop() == 0
@@ -142,18 +138,15 @@ def test_the_advice_of_check_repairs_the_tables(server: Server, tmp_path: Path, 
 
 
 def test_a_node_starts_while_the_server_is_down(server: Server, tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 1, extra=storage(server))
-    node = cluster.nodes["node-1"]
-    server.stop()
-    try:
+    with Cluster(tmp_path, 1, extra=storage(server)) as cluster:
+        node = cluster.nodes["node-1"]
+        server.stop()
         cluster.start()
         assert node.put("early", "1")[0] == 201
         assert node.stop() == 0
         node.start()
         server.start()
         until_shown(server, [node], {"early": "1"})
-    finally:
-        cluster.close()
 
 
 @pytest.mark.long
@@ -189,7 +182,7 @@ def test_a_node_catches_up_from_one_with_the_other_engine(server: Server, tmp_pa
             is_cut = partial(lambda had: log_of(cluster.leader())["first_index"] > had + 1, had)
             eventually(is_cut, within_s=60, what="a log that lacks what the node needs")
             node.start(environment=environment)
-            eventually(partial(has_installed, node), within_s=60, what="a snapshot to be installed")
+            eventually(partial(node.metric, "snapshots_installed_total"), ignoring=OSError, what="a snapshot")
             cluster.leader()
         wanted = {item.key.decode(): item.value.decode() for item in kv.scan()}
         assert len(wanted) == 6000
@@ -202,20 +195,10 @@ def log_of(node: Node) -> dict[str, int]:
     return page
 
 
-def has_installed(node: Node) -> bool:
-    """Whether a snapshot has taken the place of a node's store."""
-    try:
-        return b"\nfastkv_snapshots_installed_total 1.0\n" in node.request("GET", "/metrics")[1]
-    except OSError:
-        return False
-
-
 def test_a_replica_that_lags_takes_over(server: Server, tmp_path: Path) -> None:
     """It has only what was there when it began, and first it does not take writes."""
-    cluster = Cluster(tmp_path, 1, extra=storage(server))
-    node = cluster.nodes["node-1"]
-    try:
-        cluster.start()
+    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
+        node = cluster.nodes["node-1"]
         node.put("early", "1")
         until_shown(server, [node], {"early": "1"})
         server.begin_replica()
@@ -224,12 +207,10 @@ def test_a_replica_that_lags_takes_over(server: Server, tmp_path: Path) -> None:
         server.fail_over()
         node.put("later", "3")
         said = "read-only transaction"
-        eventually(lambda: said in str(node.request("GET", "/health")[1]), within_s=60, what="the cause")
+        eventually(lambda: said in str(node.health()), within_s=60, what="the cause")
         assert shown(server, node) == {"early": "1"}
         server.promote()
         until_shown(server, [node], {"early": "1", "late": "2", "later": "3"})
-    finally:
-        cluster.close()
 
 
 def test_the_documented_queries_work(server: Server, tmp_path: Path) -> None:
@@ -269,7 +250,7 @@ def test_writes_are_refused_before_memory_runs_out(server: Server, tmp_path: Pat
         try:
             done = write_until_refused(kv)
             assert kv.get("first").value == b"1"
-            assert "PostgreSQL" in str(cluster.leader().request("GET", "/health")[1]["problems"])
+            assert "PostgreSQL" in str(cluster.leader().health()["problems"])
         finally:
             server.thaw()
         kv.put("again", "1", timeout=60)

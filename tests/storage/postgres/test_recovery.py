@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -79,7 +78,7 @@ def expiry_in(server: Server) -> list[tuple[Any, ...]]:
 
 @pytest.mark.sample
 def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path, 1, extra=storage(server) + with_users(tmp_path))) as old:
+    with Cluster(tmp_path, 1, extra=storage(server) + with_users(tmp_path)) as old:
         (node,) = old
         node.start()
         fill(old.endpoints)
@@ -93,7 +92,7 @@ def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path
     server.client("pg_restore", "--single-transaction", str(tmp_path / "dump"))
 
     (tmp_path / "new").mkdir()
-    with closing(Cluster(tmp_path / "new", 1, extra=storage(server) + "auth: {enabled: true}\n")) as new:
+    with Cluster(tmp_path / "new", 1, extra=storage(server) + "auth: {enabled: true}\n") as new:
         status, answer = restore_from("node_1", new, "node-1")
         assert status == 0, answer
         assert Membership.decode(check(new.nodes["node-1"].data_path).membership).version == PROTOCOL_VERSION
@@ -103,7 +102,7 @@ def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path
 def test_tables_of_format_1_are_restored(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server.execute(SCHEMA_1.read_text())
     expiry = expiry_in(server)
-    with closing(Cluster(tmp_path, 1, extra=storage(server) + "auth: {enabled: true}\n")) as new:
+    with Cluster(tmp_path, 1, extra=storage(server) + "auth: {enabled: true}\n") as new:
         with monkeypatch.context() as patched:
             patched.setenv("PGOPTIONS", "-c default_transaction_read_only=on -c DateStyle=German -c TimeZone=NZ")
             status, answer = restore_from("node_1", new, "node-1")
@@ -168,8 +167,7 @@ def test_a_node_that_started_before_the_server_stops(server: Server, tmp_path: P
         for number in range(20):        # a longer log is no proof of newer data
             node.put(f"key-{number}", "v")
         server.start()
-        assert node.process is not None
-        assert node.process.wait(timeout=60) == 1
+        assert node.exit_status() == 1
         assert "--from-postgres node_1" in node.log_text().splitlines()[-1]
         assert "--from-postgres node_1" in refusal_of(node)
         assert shown(server, node) == {"only": "copy"}
@@ -228,8 +226,7 @@ def test_a_replaced_member_keeps_the_rows_until_it_has_caught_up(server: Server,
 
 
 def test_an_idle_node_notices_an_older_database(server: Server, tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
-        (node,) = cluster
+    with running_cluster(tmp_path, 1, extra=storage(server)) as (node,):
         node.put("early", "1")
         until_shown(server, [node], {"early": "1"})
         # --clean drops only what the dump has, and a new node adds this view in a later checkpoint.

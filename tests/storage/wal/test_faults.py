@@ -9,12 +9,12 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from fastkv.chaos.polling import eventually
 from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, SMALL_BYTES, entries_of, opened, reference, run, write
@@ -85,8 +85,7 @@ def test_after_a_disk_error_nothing_is_acknowledged(tmp_path: Path, call: str) -
 def wait_for_spare(path: Path) -> None:
     """Open the log until the next segment is ready, so that nothing is left to be prepared."""
     with opened(path, segment_bytes=1 << 20) as wal:
-        while not wal._preparer.ready_bytes:
-            os.sched_yield()
+        eventually(lambda: wal._preparer.ready_bytes)
 
 
 @needs_strace
@@ -367,10 +366,7 @@ with opened(path, segment_bytes=8192) as wal:
 def test_preparing_segments_does_not_block_the_log(tmp_path: Path) -> None:
     """The next segment is ready long before it is needed; a roll then touches no directory."""
     with opened(tmp_path / "wal", segment_bytes=SMALL_BYTES) as wal:
-        deadline = time.monotonic() + 60
-        while not wal._preparer.ready_bytes:
-            assert time.monotonic() < deadline
-            os.sched_yield()
+        eventually(lambda: wal._preparer.ready_bytes)
         names = sorted(path.name for path in (tmp_path / "wal").iterdir())
         assert names == [f"{1:016x}.wal", f"{2:016x}.wal"]
         for index in range(1, 30):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from fastkv.chaos.polling import eventually
 from fastkv.raft_log_types import HardState
 from fastkv.storage.wal import segments as wal_segments
 from fastkv.storage.wal.wal import Wal
@@ -105,9 +105,8 @@ def test_a_truncation_below_the_segment_starts_a_new_one(tmp_path: Path) -> None
 
 
 def wait_for(path: Path, segments: list[int]) -> None:
-    """Until the maintenance thread has removed what it was told to; bounded by the test's timeout."""
-    while segments_of(path) != segments:
-        os.sched_yield()
+    """Until the maintenance thread has removed what it was told to."""
+    eventually(lambda: segments_of(path) == segments, every_s=0)
 
 
 def test_compaction_removes_whole_segments(tmp_path: Path) -> None:
@@ -175,8 +174,7 @@ def test_compaction_after_a_truncation_keeps_what_is_needed(tmp_path: Path) -> N
 def until_tidy(wal: Wal, path: Path) -> list[Path]:
     """The segments that are kept for reuse, once all that are not needed are out of the log and the next is made."""
     names = {f"{wal._current.segment_id + more:016x}.wal" for more in (0, 1)}
-    while {file.name for file in path.glob("*.wal")} != names or not wal._preparer.ready_bytes:
-        os.sched_yield()
+    eventually(lambda: {file.name for file in path.glob("*.wal")} == names and wal._preparer.ready_bytes, every_s=0)
     return [file for file in path.glob("*.tmp") if file.stem != "prepared"]
 
 
@@ -275,7 +273,6 @@ def test_recycled_segments_are_limited_and_can_be_released(tmp_path: Path) -> No
         wal.compact(last)
         assert len(until_tidy(wal, tmp_path)) == asked
     wal.shrink()
-    while list(tmp_path.glob("0*.tmp")):
-        os.sched_yield()
+    eventually(lambda: not list(tmp_path.glob("0*.tmp")), every_s=0)
     fill(wal, 50, first=401)
     wal.close()
