@@ -191,8 +191,8 @@ cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record) except -1:
     value, count = c.inspect(borrow(key)), len(elements) // 2 if push == b"zadd" else len(elements)
     if value is not None and value.key_type != (KeyType.TYPE_SORTED_SET if push == b"zadd" else KeyType.TYPE_LIST):
         log.error(
-            "dropping %d popped elements that may not have been delivered, because key %r in database %d has another "
-            "type now", count, key, db[0])
+            "dropping %d popped elements that may not have been delivered, because their key in database %d has "
+            "another type now", count, db[0])
         return 0
     elements.reverse()
     run(c, [push, key] + elements)

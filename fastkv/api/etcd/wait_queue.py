@@ -172,7 +172,7 @@ class WaitQueue:
                 try:
                     await self._leave(key, joined)
                 except CallError as error:
-                    log.warning("could not remove the waiter %r, which stays until its lease ends: %s", key[:64], error)
+                    log.warning("could not remove a waiter, which stays until lease %x ends: %s", lease_id, error)
             raise
 
     async def _leave(self, key: bytes, joined: WriteResult) -> None:

@@ -159,10 +159,10 @@ def _has_record(command: list[bytes]) -> bool:
 
 
 def _log_loss(command: list[bytes], reason: str) -> None:
-    db, _, key, *_ = decode_list(command[3])
+    db, *_ = decode_list(command[3])
     log.error(
-        "elements that were popped from key %r in database %d for a disconnected client may be lost, because pushing "
-        "them back failed: %s", key.decode(errors="backslashreplace"), db[0], reason,
+        "elements that were popped from a key in database %d for a disconnected client may be lost, because pushing "
+        "them back failed: %s", db[0], reason,
     )  # fmt: skip
 
 
