@@ -17,7 +17,9 @@ from libc.stdint cimport INT64_MIN, int64_t, uint64_t, uint8_t
 from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.cursor cimport load_partial, load_u16, load_u64, store_u16, store_u64
+from fastkv._core.cursor cimport (
+    Cursor, cursor_init, cursor_left, load_partial, load_u16, load_u64, read_u8, store_u16, store_u64,
+)
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport CommandGroup
@@ -148,22 +150,23 @@ cdef class Sketch:
         return llround(registers * registers / (2 * log(2)) / total)
 
     cdef int read_sparse(self, Key string) except -1:
-        cdef Py_ssize_t at = HEADER_BYTES
-        cdef int index = 0, run, code, i
-        while at < string.nbytes and index < REGISTERS:
-            code, at = string.at[at], at + 1
+        cdef int index = 0, run, i
+        cdef uint8_t code = 0, low = 0
+        cdef Cursor cursor
+        cursor_init(&cursor, string.at + HEADER_BYTES, string.nbytes - HEADER_BYTES)
+        while index < REGISTERS and read_u8(&cursor, &code) == 0:
             if code & VALUE_RUN:
                 run = code % MAX_VALUE_RUN + 1
                 for i in range(index, min(index + run, <int>REGISTERS)):
                     self.raise_rank(i, (code - VALUE_RUN) // MAX_VALUE_RUN + 1)
             elif not code & LONG_ZEROS:
                 run = code + 1
-            elif at < string.nbytes:
-                run, at = ((code - LONG_ZEROS) << 8 | string.at[at]) + 1, at + 1
+            elif read_u8(&cursor, &low) == 0:
+                run = ((code - LONG_ZEROS) << 8 | low) + 1
             else:
                 break
             index += run
-        if at != string.nbytes or index != REGISTERS:
+        if cursor_left(&cursor) or index != REGISTERS:
             raise ReplyError(CORRUPT)
         return 0
 

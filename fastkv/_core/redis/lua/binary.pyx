@@ -4,6 +4,7 @@ from libc.limits cimport INT_MAX
 from libc.stdint cimport INT64_MIN, int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memchr
 
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span
 from fastkv._core.redis.lua.capi cimport GLOBALS, NONE, State, UPVALUE, lua
 from fastkv._core.redis.lua.limits cimport Vm, define, extend, pop, push_text, put, put_byte, spend, vm_of
 
@@ -157,6 +158,8 @@ cdef int struct_unpack(State L) noexcept nogil:
     cdef size_t nbytes = 0
     cdef const char* data = lua.checklstring(L, 2, &nbytes)
     cdef const char* end
+    cdef const uint8_t* at = NULL
+    cdef Cursor cursor
     cdef size_t offset = lua.optinteger(L, 3, 1)
     cdef int top = lua.gettop(L)
     if not offset:
@@ -169,23 +172,24 @@ cdef int struct_unpack(State L) noexcept nogil:
                 lua.fail(L, "format 'c0' needs a previous size")
             f.size = to_unsigned(lua.tonumber(L, -1))
             pop(L, 1)
-        if f.size > nbytes or offset > nbytes - f.size:
+        cursor_init(&cursor, <const uint8_t*>data, nbytes)
+        if read_span(&cursor, offset, &at) < 0 or read_span(&cursor, f.size, &at) < 0:
             lua.argerror(L, 2, "data string too short")
         lua.needstack(L, 2, "too many results")
         if f.option in b"bhli":
-            lua.pushnumber(L, read_signed(data + offset, f.size, f.big_endian))
+            lua.pushnumber(L, read_signed(<const char*>at, f.size, f.big_endian))
         elif f.option in b"BHLTI":
-            lua.pushnumber(L, <double>read_unsigned(data + offset, f.size, f.big_endian))
+            lua.pushnumber(L, <double>read_unsigned(<const char*>at, f.size, f.big_endian))
         elif f.option in b"fd":
-            lua.pushnumber(L, read_float(data + offset, f.size, f.big_endian))
+            lua.pushnumber(L, read_float(<const char*>at, f.size, f.big_endian))
         elif f.option == b"c":
-            lua.pushlstring(L, data + offset, f.size)
+            lua.pushlstring(L, <const char*>at, f.size)
         elif f.option == b"s":
-            end = <const char*>memchr(data + offset, 0, nbytes - offset)
+            end = <const char*>memchr(at, 0, cursor_left(&cursor))
             if end == NULL:
                 lua.fail(L, "unfinished string in data")
-            f.size = end - (data + offset) + 1
-            lua.pushlstring(L, data + offset, f.size - 1)
+            f.size = end - <const char*>at + 1
+            lua.pushlstring(L, <const char*>at, f.size - 1)
         offset += f.size
     lua.pushnumber(L, <double><int64_t>(offset + 1))
     return lua.gettop(L) - top

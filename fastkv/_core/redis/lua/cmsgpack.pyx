@@ -4,6 +4,7 @@ from libc.limits cimport INT_MAX
 from libc.math cimport floor
 from libc.stdint cimport INT64_MIN, int8_t, int64_t, uint8_t, uint64_t
 
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span
 from fastkv._core.redis.lua.binary cimport put_float, put_integer, read_float, read_signed, read_unsigned
 from fastkv._core.redis.lua.capi cimport BOOLEAN, GLOBALS, NUMBER, STRING, State, TABLE, lua
 from fastkv._core.redis.lua.limits cimport Vm, define, pop, push_text, put, put_byte, spend, vm_of
@@ -125,16 +126,14 @@ cdef int pack(State L) noexcept nogil:
 cdef struct Input:
     State L
     Vm* vm
-    const char* at
-    size_t left
+    Cursor cursor
 
 
 cdef const char* take(Input* data, size_t nbytes) noexcept nogil:
-    if nbytes > data.left:
+    cdef const uint8_t* at = NULL
+    if read_span(&data.cursor, nbytes, &at) < 0:
         lua.fail(data.L, "Missing bytes in input.")
-    data.at += nbytes
-    data.left -= nbytes
-    return data.at - nbytes
+    return <const char*>at
 
 
 cdef inline uint64_t take_unsigned(Input* data, size_t size) noexcept nogil:
@@ -199,11 +198,12 @@ cdef int unpack_from(State L, Py_ssize_t limit, Py_ssize_t offset) noexcept nogi
         lua.fail(L, "Invalid request to unpack with offset of %d and limit of %d.", <int>offset, <int>nbytes)
     if <size_t>offset > nbytes:
         lua.fail(L, "Start offset %d greater than input length %d.", <int>offset, <int>nbytes)
-    data = Input(L, vm_of(L), text + offset, nbytes - offset)
+    data.L, data.vm = L, vm_of(L)
+    cursor_init(&data.cursor, <const uint8_t*>text + offset, nbytes - offset)
     lua.settop(L, 2)
-    while data.left and lua.gettop(L) - 2 < (INT_MAX if everything else limit):
+    while cursor_left(&data.cursor) and lua.gettop(L) - 2 < (INT_MAX if everything else limit):
         push_value(&data)
-    lua.pushnumber(L, <double>(nbytes - data.left) if data.left else -1.0)
+    lua.pushnumber(L, <double>(nbytes - cursor_left(&data.cursor)) if cursor_left(&data.cursor) else -1.0)
     lua.replace(L, 2)
     return lua.gettop(L) - 1 - everything
 

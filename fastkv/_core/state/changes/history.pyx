@@ -8,7 +8,9 @@ from libc.stdlib cimport free, realloc
 from libc.string cimport memcmp, memcpy, memmove
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
-from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
+from fastkv._core.cursor cimport (
+    Cursor, cursor_init, load_u16, load_u32, load_u64, read_span, store_u16, store_u32, store_u64,
+)
 from fastkv._core.internal_key cimport Key, compare_keys, db_of, to_user
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, next_record
@@ -160,22 +162,24 @@ cdef class History:
         """
         cdef uint64_t last = self.blocks[self.count - 1].last_revision if self.count else self.compacted + 1
         cdef Py_ssize_t at = 0, end = changes.shape[0], prev_len, record_len, nbytes
-        cdef const uint8_t* header
+        cdef const uint8_t* header = NULL
+        cdef const uint8_t* body = NULL
+        cdef Cursor cursor
         while at < end:
-            if end - at < EVENT_HEADER_BYTES:
+            cursor_init(&cursor, &changes[at], end - at)
+            if read_span(&cursor, EVENT_HEADER_BYTES, &header) < 0:
                 raise ValueError(f"truncated change at offset {at}")
-            header = &changes[at]
             record_len, prev_len = load_u32(header + 4), load_u32(header + 8)
-            nbytes = EVENT_HEADER_BYTES + load_u16(header + 2) + prev_len + record_len
+            nbytes = load_u16(header + 2) + prev_len + record_len
             if (
-                nbytes > end - at or header[0] > Cause.EXPIRED or not load_u16(header + 2)
+                read_span(&cursor, nbytes, &body) < 0 or header[0] > Cause.EXPIRED or not load_u16(header + 2)
                 or 0 < record_len < RECORD_HEADER_BYTES or 0 < prev_len < RECORD_HEADER_BYTES
                 or load_u64(header + 16) < last
             ):
                 raise ValueError(f"invalid change at offset {at}")
             if load_u64(header + 16) > until:
                 break
-            last, at = load_u64(header + 16), at + nbytes
+            last, at = load_u64(header + 16), at + EVENT_HEADER_BYTES + nbytes
         if at:
             self.append_block(Block(<uint8_t*>&changes[0], at, 0, last, 0), changes)
         return at
