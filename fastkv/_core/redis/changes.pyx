@@ -14,6 +14,7 @@ from libc.string cimport memcpy, memmove
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes
+from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.blocks cimport Blocks, prefetch_block, release_block, take_block
 from fastkv._core.redis.slices cimport are_equal
 
@@ -75,7 +76,7 @@ cdef class Changes:
     cdef int settle(self, Change* change) except -1:
         reserve(self, self.settled)
         cover(self, change)
-        assert change.older == NULL or not change.older.is_pending
+        invariant(change.older == NULL or not change.older.is_pending, "a key was settled after its request changed it")
         join_entry(self, change)
         return 0
 
@@ -97,7 +98,7 @@ cdef class Changes:
 
     cdef int finish_request(self) except -1:
         cdef Py_ssize_t i
-        assert self.command_start == self.request_count()
+        invariant(self.command_start == self.request_count(), "a request finished before its last command")
         self.settled.extend(self.pending.length)
         self.settled.length -= self.pending.length
         for i in range(self.command_start):

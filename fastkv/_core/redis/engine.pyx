@@ -7,7 +7,7 @@ from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u32, store_u32
-from fastkv._core.frontend.acl cimport decode_grants
+from fastkv._core.frontend.acl cimport Grants, decode_grants
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.record cimport record_type, record_value
@@ -213,7 +213,11 @@ cdef class Engine:
             if c.grants is None:
                 if len(self.known_grants) >= MAX_KNOWN_GRANTS:
                     self.known_grants.clear()
-                c.grants = self.known_grants[self.last_grants] = decode_grants(self.last_grants)
+                try:
+                    c.grants = self.known_grants[self.last_grants] = decode_grants(self.last_grants)
+                except ValueError as error:
+                    log.error("denying a peer's Redis request access to all keys: %s", error)
+                    c.grants = Grants()
         return 0
 
     cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF:
@@ -272,7 +276,8 @@ cdef class Engine:
     cdef bint run_command(self, Cursor* cursor, bint nested) except -1:
         cdef Arguments arguments = self.arguments
         borrow_arguments(cursor, arguments)
-        cdef Command command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
+        cdef Key name = arguments.at(0)
+        cdef Command command = find_command(name.at, name.nbytes)
         if self.context.db >= self.context.databases:
             raise Abort(b"ERR DB index is out of range", Status.INVALID_DATABASE)
         if command is None or not command.accepts(arguments.count):

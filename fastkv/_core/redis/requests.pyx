@@ -160,16 +160,17 @@ cdef class CommandBatch:
 
     def deliver(self, bytes replies not None, Py_ssize_t start, Py_ssize_t count):
         """Send replies to the waiters from `start` on. Raises ValueError if they do not fit."""
-        cdef const uint8_t* at = replies
-        cdef const uint8_t* end = at + len(replies)
+        cdef const uint8_t* reply
+        cdef Cursor cursor
         cdef Py_ssize_t index
         if start < 0 or start + count > self.waiters.count:
             raise ValueError(f"{count} replies starting at {start} do not fit {self.waiters.count} requests")
         self.waiters.update_clock()
+        cursor_init(&cursor, replies, len(replies))
         for index in range(start, start + count):
-            if end - at < REPLY_HEADER_BYTES or end - at - REPLY_HEADER_BYTES < <Py_ssize_t>load_u32(at):
-                raise ValueError(f"reply {index} of a batch is truncated")
-            at = deliver_reply(self.waiters, index, at)
+            reply = read_bytes(&cursor, REPLY_HEADER_BYTES)
+            read_bytes(&cursor, load_u32(reply))
+            deliver_reply(self.waiters, index, reply)
 
 
 cdef uint8_t encode_status(uint16_t status) except? 0xFF:
@@ -208,15 +209,17 @@ cdef bytes describe_denial(caller, bytes denial):
 
 
 cdef int write_borrowed(WriteBuffer out, Arguments arguments) except -1:
-    cdef Py_ssize_t i, nbytes = 4
-    for i in range(arguments.count):
-        nbytes += 4 + arguments.at(i).nbytes
+    cdef Py_ssize_t nbytes = 4
+    cdef Key* first = <Key*>arguments.slices.data
+    cdef Key argument
+    for argument in first[:arguments.count]:
+        nbytes += 4 + argument.nbytes
     cdef uint8_t* at = out.extend(nbytes)
     store_u32(at, <uint32_t>arguments.count)
-    for i in range(arguments.count):
-        store_u32(at + 4, <uint32_t>arguments.at(i).nbytes)
-        memcpy(at + 8, arguments.at(i).at, arguments.at(i).nbytes)
-        at += 4 + arguments.at(i).nbytes
+    for argument in first[:arguments.count]:
+        store_u32(at + 4, <uint32_t>argument.nbytes)
+        memcpy(at + 8, argument.at, argument.nbytes)
+        at += 4 + argument.nbytes
     return 0
 
 
@@ -337,6 +340,8 @@ def count_requests(bytes data not None):
         skip_request(&cursor, read_kind(&cursor, &client, &has_client))
         if not has_client or client.protocol not in (2, 3):
             raise ValueError("invalid Redis requests: they do not name a valid client")
+        if client.flags & MAY_BLOCK and (count or cursor_left(&cursor)):
+            raise ValueError("invalid Redis requests: one that may block is not alone in its batch")
         count += 1
     return count
 

@@ -3,17 +3,21 @@
 A *request* is a command, a transaction or a script. When it finishes, its changes to keys are appended to the entry
 as one revision (`_core/state/effects.pyx`). Pages are appended once, at the end, because many requests change the same
 page. `changes.pyx` keeps what is not applied, and `overlay.pyx` follows the entries in flight.
+
+An entry that cannot be applied would stop every node. So each change is checked when it is added, against the rules
+that `effects.pyx` checks again, and a violation fails only its request.
 """
 
 cimport cython
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport INT32_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport KeyType, MAX_KEYS_PER_ENTRY
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32, store_u64
 from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
-from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, key_bytes
+from fastkv._core.invariant cimport invariant
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory, rewritten_bytes
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
@@ -33,6 +37,7 @@ from fastkv._core.state.patch cimport write_patch
 
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain, over_limit
+from fastkv._core.state.patch import patched
 from fastkv._core.state.store.store_lookup import WouldBlock
 
 MAX_STALL_MS = 500
@@ -199,7 +204,7 @@ cdef class Workspace(Pages):
     cdef Key value_before(self, const Change* change, uint8_t* key_type) except *:
         cdef Key record
         if change.older != NULL:
-            assert change.older.kind != UNKNOWN
+            invariant(change.older.kind != UNKNOWN, "a key was edited while another API's change of it is in flight")
             key_type[0] = change.older.key_type
             return nothing() if change.older.kind == DELETED else data_of(change.older)
         try:
@@ -233,6 +238,9 @@ cdef class Workspace(Pages):
             change_memory(keys, nbytes) + dirty_memory(&self.limits, keys, self.table.store_bytes()))
 
     cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1:
+        invariant(0 < key.nbytes < KEY_BUFFER_BYTES and not is_private(key.at, key.nbytes), "invalid key in a change")
+        invariant(key_type <= KeyType.TYPE_STREAM, "unknown type in a change")
+        invariant(not lease or lease & TTL_FLAG or self.table.leases.find(lease) != NULL, "unknown lease in a change")
         cdef Change* change = new_change(
             DELETED if data.at == NULL else EDITED if edited else WRITTEN, key, data, empty())
         change.key_type, change.lease = key_type, lease
@@ -249,6 +257,7 @@ cdef class Workspace(Pages):
         return old is not None
 
     cdef int store(self, Key key, Key head, Key tail, bint is_new) except -1:
+        invariant(key.nbytes < KEY_BUFFER_BYTES and is_private(key.at, key.nbytes), "invalid key of a private record")
         return self.add(new_change(DELETED if head.at == NULL else WRITTEN if is_new else EDITED, key, head, tail))
 
     cdef uint64_t new_collection_id(self) except 0:
@@ -269,6 +278,7 @@ cdef class Workspace(Pages):
         return 0
 
     cdef int notify(self, Key key, int event) except -1:
+        invariant(0 < key.nbytes < KEY_BUFFER_BYTES, "invalid key in an event")
         log_effect(self.events, effect_of(EFFECT_EVENT, key, event), empty())
         return self.hold(key.nbytes + OVERHEAD_BYTES)
 
@@ -340,17 +350,22 @@ cdef class Workspace(Pages):
         self.events.length, self.messages.length, self.held_bytes = 0, 0, self.request_bytes
 
     cdef int finish_request(self, Py_ssize_t reply_bytes) except -1:
-        """Append the request's effects to the entry. Raises Abort, and appends nothing, if they exceed a limit."""
+        """Append the request's effects to the entry. Raises Abort if they exceed a limit. An error appends nothing."""
+        cdef Py_ssize_t complete_bytes = self.effects.length
         if self.changes.request_count() or self.messages.length:
             self.changes.finish_command()
             if self.held_bytes - self.request_bytes + reply_bytes > SMALL_REQUEST_BYTES:
                 self.check_size(reply_bytes)
             if not self.limits.is_agreed:
                 self.check_key_count()
-            self.table.may_restart = False      # from here on, it cannot be rolled back
-            self.log_revision()
-            self.effects.put(self.messages.data, self.messages.length)
-            self.changes.finish_request()
+            self.table.may_restart = False      # from here on, it must not start again
+            try:
+                self.log_revision()
+                self.effects.put(self.messages.data, self.messages.length)
+                self.changes.finish_request()
+                complete_bytes = self.effects.length
+            finally:
+                self.effects.length = complete_bytes
         self.events.length = self.messages.length = 0
         return 0
 
@@ -410,7 +425,9 @@ cdef class Workspace(Pages):
             return log_effect(out, effect, new)
         effect.flags = IS_PATCH
         offset = begin_effect(out, &effect)
+        cdef Py_ssize_t patch_at = out.length
         write_patch(out, old.at, old.nbytes, new.at, new.nbytes)
+        assert patched(key_bytes(old), out.data[patch_at:out.length]) == key_bytes(new)
         end_effect(out, offset)
         return offset
 
@@ -427,6 +444,7 @@ cdef class Workspace(Pages):
                 self.log_change(self.effects, change, 0)
                 self.table.spend(change.data_len)
         self.charge()
+        invariant(EFFECTS_HEADER_BYTES <= self.effects.length <= INT32_MAX, "invalid length of an entry's effects")
         store_u64(self.effects.data, revision if self.in_flight == NO_ENTRIES else at_least(revision))
         store_u64(self.effects.data + 8, self.now_ms if self.uses_time else 0)
         store_u32(self.effects.data + 16, <uint32_t>(self.effects.length - EFFECTS_HEADER_BYTES))

@@ -18,9 +18,11 @@ for the whole entry. `_core/redis/requests.pyx` defines the outcomes.
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u64, store_u32
 from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, hash_key, key_bytes
+from fastkv._core.invariant cimport invariant
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.operations cimport Change
 from fastkv._core.record cimport record_type, record_value
@@ -80,6 +82,16 @@ cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
     return out.kind == EFFECT_PUBLISH or 0 < out.kind < EFFECT_PUBLISH and 0 < out.key.nbytes < KEY_BUFFER_BYTES
 
 
+cdef inline bint open_effects(const uint8_t* body, Py_ssize_t nbytes, Cursor* out) noexcept:
+    """Point a cursor at the effects of an entry. Return False if the entry is truncated."""
+    cdef const uint8_t* at = NULL
+    cursor_init(out, body, nbytes)
+    if read_span(out, EFFECTS_HEADER_BYTES, &at) < 0 or read_span(out, load_u32(at + 16), &at) < 0:
+        return False
+    cursor_init(out, at, out.at - at)
+    return True
+
+
 cdef inline bint follows(uint64_t revision, uint64_t expected) noexcept:
     return expected == revision or at_least(0) <= expected <= at_least(revision)
 
@@ -100,7 +112,9 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
     slots.clear()
     while cursor_left(&cursor):
         prefetch(cursor.at + PREFETCHED_BYTES)
-        if not read_effect(&cursor, &effect):
+        if not read_effect(&cursor, &effect) or effect.key_type > KeyType.TYPE_STREAM:
+            return False
+        if effect.lease and not effect.lease & TTL_FLAG and keys.leases.find(effect.lease) == NULL:
             return False
         if effect.kind < EFFECT_EVENT:
             some[count], hashes[count] = effect.key, hash_key(effect.key.at, effect.key.nbytes)
@@ -171,9 +185,8 @@ cdef class EffectsReader:
         cdef Slot** slots_end
         cdef bint blocking = keys.blocking
         cdef int status = Status.OK
-        if nbytes < EFFECTS_HEADER_BYTES or load_u32(body + 16) > nbytes - EFFECTS_HEADER_BYTES:
+        if not open_effects(body, nbytes, &cursor):
             return Status.INVALID_REQUEST
-        cursor_init(&cursor, body + EFFECTS_HEADER_BYTES, load_u32(body + 16))
         if not follows(keys.revision, load_u64(body)) or not check_and_load(keys, cursor, self.slots):
             return Status.INVALID_REQUEST
         slot, slots_end = <Slot**>self.slots.data, <Slot**>(self.slots.data + self.slots.length)
@@ -200,6 +213,7 @@ cdef class EffectsReader:
                 keys.finish_entry(True)
             keys.spend(KEY_WORK // 2 + effect.data_len)
         keys.blocking, keys.applying_effects = blocking, False
+        invariant(status != Status.OK or slot == slots_end, "the applied effects are not those that were checked")
         self.patched.clear()
         self.slots.clear()
         if self.collecting and cursor.end < body + nbytes:
@@ -250,13 +264,11 @@ cdef class EffectsReader:
 def decode_effects(bytes body not None):
     """Return (kind, internal key, length of the data) for each effect of an entry. Raises ValueError if it is invalid.
     """
-    cdef const uint8_t* at = body
     cdef Cursor cursor
     cdef Effect effect
     cdef list found = []
-    if len(body) < EFFECTS_HEADER_BYTES or load_u32(at + 16) > len(body) - EFFECTS_HEADER_BYTES:
+    if not open_effects(body, len(body), &cursor):
         raise ValueError(f"invalid effects entry of {len(body)} bytes: it is truncated")
-    cursor_init(&cursor, at + EFFECTS_HEADER_BYTES, load_u32(at + 16))
     while cursor_left(&cursor):
         if not read_effect(&cursor, &effect):
             raise ValueError(f"invalid effect after {len(found)} valid ones")

@@ -25,14 +25,23 @@ cdef enum:
     MIN_LAG_BYTES = 64 << 20        # more than the writes in flight, which eviction can only follow
 
 
+cdef dict checked(dict settings):
+    for scope, (limit, policy) in settings.items():
+        if limit > MAX_QUOTA_BYTES or policy >= len(POLICY_NAMES) or policy and scope == CLUSTER:
+            raise ValueError(f"invalid quota of {limit} bytes with policy {policy} for scope {scope}")
+    return settings
+
+
 def decode_quotas(bytes value):
-    """Return (bytes, Policy) by scope from the value of the record, or from None."""
-    return {scope: (limit, policy) for scope, policy, limit in SETTING.iter_unpack(value or b"")}
+    """Return (bytes, Policy) by scope from the value of the record, or from None. Raises ValueError."""
+    if len(value or b"") % SETTING.size:
+        raise ValueError(f"invalid quota record of {len(value)} bytes")
+    return checked({scope: (limit, policy) for scope, policy, limit in SETTING.iter_unpack(value or b"")})
 
 
 def encode_quotas(dict settings not None):
     """Return the value of the record for (bytes, Policy) by scope, or None if nothing is set."""
-    kept = [SETTING.pack(scope, each[1], each[0]) for scope, each in sorted(settings.items()) if any(each)]
+    kept = [SETTING.pack(scope, each[1], each[0]) for scope, each in sorted(checked(settings).items()) if any(each)]
     return b"".join(kept) or None
 
 
