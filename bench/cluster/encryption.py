@@ -64,7 +64,7 @@ def main() -> int:
         peer_tls = stack.enter_context(running("peer-tls", options.data_dir, settings={"tls": settings["tls"]}))
         clusters = {"open": clear, "peer TLS": peer_tls, "authenticated": secured, "encrypted": secured}
         for kind in ("open", "peer TLS", "authenticated"):
-            runner.fill(clusters[kind].leader_address(), keys=KEYS, **client_options[kind])
+            runner.fill(clusters[kind].leader().endpoint, keys=KEYS, **client_options[kind])
         found: dict[str, dict[str, list[float]]] = {}
         results["throughput"] = found
         for operation in options.loads:

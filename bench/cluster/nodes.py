@@ -36,14 +36,14 @@ class Nodes(Cluster):
         self, directory: Path, servers: Servers, *, count: int = 3, settings: Settings | None = None,
         delay_ms: float = 0.0, checkout: Path = CHECKOUT, credentials: bytes = b"", etcd: bool = False,
     ) -> None:  # fmt: skip
-        # Like every other server, a node gets a session of its own, by which Linux may divide the CPU.
         # Cache bytecode as an installed package does, so that restarts do not recompile the sources.
-        wrap = ("setsid", "env", "-C", str(directory), f"PYTHONPATH={checkout}", "PYTHONDONTWRITEBYTECODE=")
+        wrap = ("env", "-C", str(directory), f"PYTHONPATH={checkout}", "PYTHONDONTWRITEBYTECODE=")
         super().__init__(directory, count, settings=merge_settings(SETTINGS, settings or {}), etcd=etcd, wrap=wrap)
         self.servers = servers
         self.cleanup.callback(self._discard_rows)
         servers.adopt(self)
         for node in self:
+            node.has_own_session = True     # like the servers that it is compared with
             node.headers = {"Authorization": credentials.decode()} if credentials else {}
         if delay_ms:        # in a process of its own, so that the load generator does not delay it further
             command = [sys.executable, "-m", "bench.cluster.delay_proxy", "--delay-ms", str(delay_ms)]

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Self
 
@@ -22,22 +21,8 @@ class ClusterError(FastKVError):
     code = "CLUSTER_FAILED"
 
 
-@contextmanager
-def watchdog(script: str, *arguments: str) -> Iterator[int]:
-    """Run a shell script if this process dies inside the block. Yield the ID of the shell's own process group."""
-    command = ["/bin/sh", "-c", f"trap '' HUP; read -r _; {script}", "watchdog", *arguments]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, process_group=0) as shell:
-        try:
-            yield shell.pid
-        finally:
-            shell.kill()
-
-
 class Cluster:
-    """`node-1` to `node-N`, with their configuration file, logs and data in `directory`.
-
-    As a context manager, it kills the nodes on exit, even if this process is killed, and shields them from Ctrl-C.
-    """
+    """`node-1` to `node-N`, with their configuration file, logs and data in `directory`. Kills them on exit."""
 
     node_class = Node
 
@@ -45,7 +30,6 @@ class Cluster:
         self.directory = directory
         self.config = directory / "cluster.yaml"
         self.serves_etcd = etcd
-        self.process_group: int | None = None
         self.cleanup = ExitStack()      # closed on exit, after the nodes have ended
         defaults = {"bootstrap_id": "node-1", "data_dir": str(directory / "data")}
         self.settings = merge_settings({"cluster": defaults}, settings)
@@ -57,22 +41,15 @@ class Cluster:
         raft_port, http_port = free_ports(2)
         node = self.node_class(name, self.config, http_port, raft_port, self.directory)
         node.etcd_port = free_ports(1)[0] if self.serves_etcd else 0
-        node.data_path, node.process_group = Path(self.settings["cluster"]["data_dir"], name), self.process_group
+        node.data_path = Path(self.settings["cluster"]["data_dir"], name)
         return node
 
     def __enter__(self) -> Self:
-        self._set_process_group(self.cleanup.enter_context(watchdog("kill -KILL 0")))
         return self
 
     def __exit__(self, *error: object) -> None:
-        self._set_process_group(None)
         with self.cleanup:
             self.close()
-
-    def _set_process_group(self, group: int | None) -> None:
-        self.process_group = group
-        for node in self:
-            node.process_group = group
 
     def __iter__(self) -> Iterator[Node]:
         return iter(self.nodes.values())

@@ -10,6 +10,7 @@ import socket
 import ssl
 import subprocess
 import sys
+import weakref
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -35,6 +36,8 @@ class Node:
 
     not_inherited: tuple[str, ...] = ("KV_", "RAFT_")
     """The prefixes of variables that could point a node at the user's real data, database or ports."""
+    has_own_session = True
+    """Whether the node is shielded from Ctrl-C. Linux may also divide the CPU by sessions."""
 
     def __init__(self, node_id: str, config: Path | None, http_port: int, raft_port: int, directory: Path) -> None:
         self.node_id = node_id
@@ -45,7 +48,6 @@ class Node:
         self.wrap: Sequence[str] = ()       # a command to run the node under
         self.environment: dict[str, str] = {}
         self.process: subprocess.Popen[bytes] | None = None
-        self.process_group: int | None = None
         self.exit_expected = True
         self.tls: ssl.SSLContext | None = None
         self.headers: dict[str, str] = {}       # sent with every request
@@ -87,14 +89,22 @@ class Node:
 
     def start(self, *, wrap: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> None:
         """Start the process without waiting for it. The arguments add to the attributes, for this start only."""
+        import fcntl  # a client-only installation on Windows can import `fastkv.testing`
+
         command = [*self.wrap, *wrap, sys.executable, "-m", "fastkv", "serve"]
         command += ["--config", str(self.config)] if self.config else ["--data-dir", str(self.data_path.parent)]
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(self.not_inherited)}
-        with self.log_path.open("ab") as log:
+        reading, writing = os.pipe()
+        with self.log_path.open("ab") as log, open(reading, "rb") as lifeline:
             self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=self.process_group,
-                env={**inherited, **self.variables(), **(environment or {})},
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=[reading],
+                env={**inherited, **self.variables(), **(environment or {})}, start_new_session=self.has_own_session,
             )  # fmt: skip
+            # The kernel kills the node when the pipe's other end closes, even if this process gets SIGKILL.
+            fcntl.fcntl(lifeline, fcntl.F_SETOWN, self.process.pid)
+            fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+            fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
+        weakref.finalize(self.process, os.close, writing).atexit = False
         self.exit_expected = False
 
     def signal(self, number: int) -> None:

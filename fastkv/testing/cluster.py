@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import subprocess
 import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-from fastkv.chaos.cluster import Cluster, ClusterError, watchdog
+from fastkv.chaos.cluster import Cluster, ClusterError
 from fastkv.chaos.node import Node, merge_settings
 from fastkv.chaos.polling import WaitTimeoutError
 from fastkv.cli.installation import REMEDY, missing_server_parts
@@ -24,6 +25,8 @@ SETTINGS: dict[str, dict[str, Any]] = {
     "storage": {"segment_bytes": 1 << 20, "reserve_bytes": 3 << 20},      # both are preallocated
 }
 LOG_TAIL_LINES = 10
+WATCHDOG = 'read -r _; exec >/dev/null 2>&1; sleep 1; rm -rf -- "$0"'
+"""Deletes the data if the test process is killed, after the nodes have died with it."""
 
 
 @dataclass(frozen=True)
@@ -85,12 +88,14 @@ class TemporaryCluster:
         with contextlib.ExitStack() as cleanup:
             directory = Path(tempfile.mkdtemp(prefix="fastkv-")).absolute()
             cleanup.callback(shutil.rmtree, directory)
+            watchdog = subprocess.Popen(
+                ["/bin/sh", "-c", WATCHDOG, directory], stdin=subprocess.PIPE, start_new_session=True
+            )
+            cleanup.callback(cleanup.enter_context(watchdog).kill)
             # The name is unique, so that nodes never accept those of another test that used the same ports.
             own = {"name": f"test-{os.urandom(6).hex()}", "data_dir": str(directory)}
             settings = merge_settings({"cluster": own}, self._settings)
             cluster = cleanup.enter_context(Cluster(directory, self._count, settings=settings, etcd=self._serves_etcd))
-            remove = 'kill -KILL "-$1"; rm -rf -- "$2"'
-            cleanup.enter_context(watchdog(remove, str(cluster.process_group), str(directory)))
             plan = make_plan({}, config=cluster.config)     # validates the settings
             for node in cluster:
                 node.etcd_port = node.etcd_port or plan.nodes[node.node_id].server.etcd_port

@@ -32,6 +32,7 @@ class Node(fastkv.chaos.node.Node):
     """A node that inherits the test's variables, and moves if the test changes its ports."""
 
     not_inherited = ()
+    has_own_session = False
     _has_proxy = False
 
     def listen_behind_proxy(self, port: int) -> None:
