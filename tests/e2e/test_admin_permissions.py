@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-import socket
-import struct
 from collections.abc import Iterator
-from contextlib import closing
 from typing import Any
 
 import pytest
 import redis
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.frames import encode_frame
 from fastkv.api.etcd.schema import METHODS
 from fastkv.api.etcd.unimplemented import PATHS_BY_ROUTE
 from fastkv.api.http import console, routes
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.chaos.ports import free_ports
-from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
-from tests.e2e.credentials import PASSWORD, authorization, connected
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.clients import login_of, raw_client, redis_client
+from tests.framework.cluster import Node
+from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -93,30 +88,12 @@ ADMIN_ACTIONS += ("quotas", "quota", "defrag", "usage", "hotkeys", "slowlog", "c
 
 
 @pytest.fixture(scope="module")
-def etcd_port() -> int:
-    return free_ports(1)[0]
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory, etcd_port: int) -> Iterator[Node]:
-    """Start a node with the users "admin" and "app". The second may read and write all keys, and sends the requests."""
-    directory = tmp_path_factory.mktemp("admin")
-    (directory / "admin").write_text(f"admin:{PASSWORD}\n")
-    extra = f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\nserver: {{etcd_port: {etcd_port}}}\n'
-    with closing(Cluster(directory, 1, extra=extra)) as cluster:
-        (only,) = cluster
-        only.headers = {"Authorization": authorization("admin")}
-        cluster.start()
-        eventually(lambda: only.request("GET", "/cluster/access")[0] == 200, within_s=60, what="a user")
-        with connected(only, "admin") as kv:
-            kv.admin({"do": "rules", "set": "role", "name": "app", "read": ["*"], "write": ["*"]})
-            kv.admin({"do": "rules", "set": "user", "name": "app", "roles": ["app"], "password": PASSWORD})
-        only.headers = {"Authorization": authorization("app")}
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    """Start a node whose HTTP requests come from the user "app", who may read and write all keys."""
+    with running_secure_cluster(tmp_path_factory.mktemp("admin"), 1, tls=False, etcd=True) as (only,):
+        add_user([only], "app", read=["*"], write=["*"])
+        only.headers = login_of(only, "app").headers
         yield only
-
-
-def as_redis(node: Node, user: str) -> redis.Redis:
-    return redis.Redis("127.0.0.1", node.raft_port, username=user, password=PASSWORD, socket_timeout=60)
 
 
 def test_every_redis_session_command_is_classified() -> None:
@@ -129,7 +106,7 @@ def test_every_redis_session_command_is_classified() -> None:
 @pytest.mark.parametrize("name", sorted(REDIS_REPORTS))
 def test_access_to_all_keys_does_not_allow_a_report(node: Node, name: str) -> None:
     right, *arguments = REDIS_REPORTS[name]
-    with as_redis(node, "app") as app, pytest.raises(redis.exceptions.NoPermissionError, match=right):
+    with redis_client(node, "app") as app, pytest.raises(redis.exceptions.NoPermissionError, match=right):
         app.execute_command(*name.split("|"), *arguments)
 
 
@@ -137,7 +114,7 @@ def test_access_to_all_keys_does_not_allow_a_report(node: Node, name: str) -> No
 def test_redis_commands(node: Node, name: str) -> None:
     right, *arguments = REDIS_ADMIN[name]
     words = [*name.split("|"), *arguments]
-    with as_redis(node, "app") as app, as_redis(node, "admin") as admin:
+    with redis_client(node, "app") as app, redis_client(node) as admin:
         script = admin.script_load("return 1")
         with pytest.raises(redis.exceptions.NoPermissionError, match=right):
             app.execute_command(*words)
@@ -151,7 +128,7 @@ def test_redis_commands(node: Node, name: str) -> None:
 
 
 def test_only_an_administrator_sets_maxmemory(node: Node) -> None:
-    with as_redis(node, "app") as app, as_redis(node, "admin") as admin:
+    with redis_client(node, "app") as app, redis_client(node) as admin:
         assert app.config_set("maxmemory-policy", "noeviction")
         assert admin.config_set("maxmemory", "1gb")
         for name, value in ("maxmemory", "0"), ("maxmemory-policy", "allkeys-lru"):
@@ -177,8 +154,8 @@ def test_http_routes(node: Node, slash: bytes) -> None:
     assert allowed == HTTP_OPEN
 
 
-def test_etcd_methods(node: Node, etcd_port: int, tmp_path: Any) -> None:
-    gateway = Node("etcd", None, etcd_port, 0, tmp_path)
+def test_etcd_methods(node: Node, tmp_path: Any) -> None:
+    gateway = Node("etcd", None, node.etcd_port, 0, tmp_path)
     gateway.headers = node.headers
     served = {name: method.route for name, method in METHODS.items() if not name.startswith(ETCD_KEYS)}
     assert set(served) - ETCD_OPEN > {"Maintenance/Snapshot", "Auth/UserAdd", "Cluster/MemberAdd"}
@@ -188,18 +165,9 @@ def test_etcd_methods(node: Node, etcd_port: int, tmp_path: Any) -> None:
     assert {gateway.request("POST", f"/v3/{route}", b"{}")[0] for route in PATHS_BY_ROUTE} == {501}
 
 
-def status_of(node: Node, opcode: int, body: bytes) -> Status:
-    """Send one request on a new binary connection, and return the status of its response."""
-    hello = encode_hello_body(CLIENT_ROLE, "", "", credentials=authorization("app").encode())
-    with socket.create_connection(("127.0.0.1", node.raft_port), timeout=60) as raw, raw.makefile("rb") as stream:
-        statuses = []
-        for frame in encode_frame(Opcode.HELLO, 0, 0, 1, hello), encode_frame(opcode, 0, 0, 2, body):
-            raw.sendall(frame)
-            nbytes, _, _, status, _ = struct.unpack("<IBBHQ", stream.read(16))
-            stream.read(nbytes)
-            statuses.append(Status(status))
-    assert statuses[0] == Status.OK
-    return statuses[1]
+def status_of(node: Node, opcode: int, body: bytes) -> int:
+    with raw_client(node, "app") as raw:
+        return raw.ask(opcode, body).code
 
 
 def test_binary_requests(node: Node) -> None:

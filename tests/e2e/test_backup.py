@@ -84,7 +84,6 @@ def test_restore_drill(old: Cluster, tmp_path: Path) -> None:
         acknowledged = dict(writers.acknowledged)
         saved = save(path, old.endpoints)
         writers.until(50)
-    assert writers.failures == []
     status, described = snapshot("status", str(path))
     assert (status, described) == (0, {name: value for name, value in saved.items() if name != "removed"})
 

@@ -1,156 +1,94 @@
-"""A node that was away, or that lost everything, catches up from a snapshot while the others serve."""
+"""A node that was down, or that lost its disk, catches up from a snapshot while the others serve."""
 
 from __future__ import annotations
 
-import asyncio
 import shutil
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-import fastkv
-from fastkv._core.loadgen.workload import Workload
 from fastkv.loadgen import runner
 from tests.e2e.load import Writers
-from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.e2e.members import add, kill_and_outrun, until_voters
+from tests.e2e.redis_collections import contents, fill, raw_redis
+from tests.framework.cluster import eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
-SMALL = """
-raft:
-  snapshot_log_bytes: 65536
-  snapshot_chunk_bytes: 65536
-storage:
-  segment_bytes: 1048576
-  checkpoint_wal_bytes: 1048576
-  checkpoint_age_s: 1
-"""
-VALUE = "x" * 1000
+SMALL_LOGS = {
+    "raft": {"snapshot_log_bytes": "64KiB", "snapshot_chunk_bytes": "64KiB"},
+    "storage": {"segment_bytes": "1MiB", "checkpoint_wal_bytes": "1MiB", "checkpoint_age_s": 1},
+}
 
 
-@pytest.fixture
-def small_logs(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes that keep little log."""
-    with running_cluster(tmp_path, extra=SMALL) as started:
+@pytest.fixture(scope="module")
+def small_logs(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster"), settings=SMALL_LOGS) as started:
+        runner.fill(started.leader().endpoint, keys=6000, value_bytes=1000)
         yield started
 
 
-def fill(cluster: Cluster, first: int, count: int) -> None:
-    """So many keys, far more than the log keeps."""
-
-    async def put_all() -> None:
-        async with fastkv.AsyncClient(cluster.endpoints, timeout=60, max_in_flight=64) as kv:
-            keys = range(first, first + count)
-            await asyncio.gather(*(kv.put(f"key-{number:06}", f"{number}{VALUE}") for number in keys))
-
-    asyncio.run(put_all())
+def has_installed(node):
+    return node.listens() and node.metric("snapshots_installed_total")
 
 
-def applied(node: Node) -> int:
-    index: int = node.request("GET", "/health")[1]["applied_index"]
-    return index
-
-
-def until_equal(behind: Node, ahead: Node) -> None:
-    """Both have applied the same, and say the same of their keys."""
-    eventually(lambda: applied(behind) >= applied(ahead), within_s=60, what="the same index")
-    one, other = (node.request("GET", "/health")[1] for node in (behind, ahead))
-    assert (one["keys"], one["revision"]) == (other["keys"], other["revision"])
-
-
-def metric(node: Node, name: str) -> int:
-    for line in node.request("GET", "/metrics")[1].decode().splitlines():
-        if line.startswith(f"fastkv_{name} "):
-            return int(float(line.split()[1]))
-    raise AssertionError("no such metric")
-
-
-def installed(node: Node) -> int:
-    return metric(node, "snapshots_installed_total")
-
-
-def test_a_node_that_was_down_for_longer_than_the_log_is_kept(small_logs: Cluster) -> None:
-    away = small_logs.followers()[0]
-    fill(small_logs, 0, 200)
+def test_a_node_that_was_down_for_longer_than_the_log_is_kept(small_logs):
+    leader, (away, other) = small_logs.leader(), small_logs.followers()
     away.kill()
-    needed = [path for node in small_logs if node is not away for path in node.data_path.glob("wal/*.wal")]
-    fill(small_logs, 100, 6000)
-    leader = small_logs.leader()
-    eventually(lambda: not any(path.exists() for path in needed), within_s=60, what="the others to cut their logs")
-    with Writers(small_logs.endpoints) as writers:
+    with raw_redis(leader, db=1) as call:
+        fill(call)
+        kill_and_outrun(small_logs, away)
+        with Writers(small_logs.endpoints, 2):
+            away.start()
+            call("LSET", "list/large", 500, "a patch of a page from the snapshot")
+            eventually(lambda: has_installed(away), what="a snapshot")
+        small_logs.wait_until_equal()
+        sent_bytes = sum(node.metric("snapshot_sent_bytes_total") for node in (leader, other))
+        assert sent_bytes >= away.metric("snapshot_received_bytes_total") > 6000 * 1000
+        away.kill()
         away.start()
-        eventually(lambda: away.status().get("nodes"), within_s=60, what="the node to answer")
-        eventually(lambda: installed(away) >= 1, within_s=60, what="a snapshot to be installed")
-        writers.until(100)
-    assert writers.failures == []
-    assert metric(leader, "checkpoint_duration_seconds_count") >= 1     # without one there is nothing to fetch
-    until_equal(away, leader)
-    assert away.get("key-000150", "?consistency=stale")[1]["value"].startswith("150x")
-    away.kill()                                 # what was installed is there after a crash
-    away.start()
-    eventually(lambda: away.status().get("nodes"), within_s=60, what="the node to answer")
-    until_equal(away, leader)
+        small_logs.wait_until_equal()
+        with raw_redis(away, db=1) as local:
+            assert contents(local) == contents(call)
 
 
-@pytest.mark.timeout(1500)
-def test_a_node_that_was_down_for_a_million_writes(cluster: Cluster) -> None:
-    """With the default limits, while others write."""
-    away, leader = cluster.followers()[0], cluster.leader()
-    away.kill()
-    done = runner.run(
-        str(leader.endpoint), Workload({"put": 1}, value_bytes=256), connections=16, depth=64, count=1_050_000,
-        max_seconds=1000,
-    )  # fmt: skip
-    assert done["ok"] >= 1_000_000, done
-    with Writers(cluster.endpoints) as writers:
-        away.start()
-        eventually(lambda: away.status().get("nodes"), within_s=60, what="the node to answer")
-        ahead = max(applied(node) for node in cluster if node is not away)
-        eventually(lambda: applied(away) >= ahead, within_s=300, what="everything that it missed")
-        writers.until(100)
-    assert writers.failures == []
-    assert writers.lost() == []
-    until_equal(away, cluster.leader())
+def test_a_wiped_node_is_refused_until_it_is_removed_and_added(small_logs):
+    leader, wiped = small_logs.leader(), small_logs.followers()[0]
+    kill_and_outrun(small_logs, wiped)
+    shutil.rmtree(wiped.data_path)
+    wiped.start()
+    eventually(lambda: "another data directory" in wiped.problems(), what="a refusal")
+    eventually(lambda: "remove the member" in wiped.log_text(), what="the remedy")
+    status, answer = wiped.request("GET", "/readyz")
+    assert (status, "membership" in answer["failed"]) == (503, True)
+    assert leader.request("DELETE", f"/cluster/members/{wiped.node_id}")[0] == 200
+    add(leader, wiped)
+    until_voters(leader, set(small_logs.nodes))
+    small_logs.wait_until_equal()
+    assert has_installed(wiped)
 
 
-def test_a_node_that_lost_everything_is_replaced_under_its_name(small_logs: Cluster) -> None:
-    lost = small_logs.followers()[0]
-    fill(small_logs, 0, 6000)
-    lost.kill()
-    shutil.rmtree(lost.data_path)
-    leader = small_logs.leader()
-    assert leader.request("DELETE", f"/cluster/members/{lost.node_id}")[0] == 200
-    lost.start()
-    body = b'{"id": "%s", "raft": "%s"}' % (lost.node_id.encode(), lost.endpoint.encode())
-    assert leader.request("POST", "/cluster/members", body)[0] == 200
-    eventually(lambda: lost.status().get("nodes"), within_s=60, what="the node to answer")
-    eventually(lambda: installed(lost) >= 1, within_s=60, what="a snapshot to be installed")
-    until_equal(lost, leader)
-
-
-def test_a_fetch_resumes_after_the_fetching_node_was_killed(small_logs: Cluster) -> None:
+@pytest.mark.long
+def test_a_fetch_resumes_after_the_fetching_node_was_killed(small_logs):
     away = small_logs.followers()[0]
-    fill(small_logs, 0, 100)
-    has = applied(away)
-    away.kill()
-    fill(small_logs, 100, 6000)
-    leader = small_logs.leader()
-
-    def is_cut() -> bool:
-        return bool(leader.request("GET", "/cluster/log")[1]["first_index"] > has + 1)
-
-    eventually(is_cut, within_s=60, what="the log without what the node needs")
-    part = away.data_path / "store.part"
-
-    def has_begun() -> bool:
-        return part.exists() or bool(away.status().get("nodes") and installed(away))    # it may be quick
-
+    kill_and_outrun(small_logs, away)
+    part, applied = away.data_path / "store.part", small_logs.leader().health()["applied_index"]
     for _ in range(3):
         away.start()
-        eventually(has_begun, within_s=60, what="the first bytes of a snapshot")
+        eventually(lambda: part.exists() or away.health().get("applied_index", 0) >= applied, what="the first bytes")
         away.kill()
     away.start()
-    eventually(lambda: away.status().get("nodes"), within_s=60, what="the node to answer")
-    until_equal(away, small_logs.leader())
+    small_logs.wait_until_equal()
     assert not part.exists()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1500)
+def test_a_node_that_was_down_for_a_million_writes_with_the_default_limits(cluster):
+    away, leader, workload = cluster.followers()[0], cluster.leader(), runner.Workload({"put": 1}, value_bytes=256)
+    away.kill()
+    done = runner.run(leader.endpoint, workload, connections=16, depth=64, count=1_050_000, max_seconds=1000)
+    assert done["ok"] >= 1_000_000, done
+    with Writers(cluster.endpoints):
+        away.start()
+        eventually(lambda: away.health().get("applied_index", 0) >= done["ok"], within_s=300, what="what it missed")
+    cluster.wait_until_equal()

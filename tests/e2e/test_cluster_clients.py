@@ -1,11 +1,11 @@
-"""Subscriber counts, CLIENT LIST and the order of a connection's messages cover all nodes."""
+"""Messages, also those of scripts, subscriber counts and CLIENT LIST cover all nodes."""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -13,12 +13,14 @@ import pytest
 import redis
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
-from tests.e2e.users import add_user, as_redis, change
+from tests.framework.clients import messages, redis_client, subscribed
 from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
+from tests.framework.security import add_user, change, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
 PUBLISH = "return redis.call('publish', ARGV[1], ARGV[2])"
+WRITE_AND_PUBLISH = "redis.call('incr', 'a/count') redis.call('publish', 'a/news', ARGV[1])"
 
 
 @pytest.fixture(scope="module")
@@ -27,9 +29,16 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield started
 
 
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running_secure_cluster(tmp_path_factory.mktemp("secure"), in_process=True) as started:
+        for name in "abc":
+            add_user(started, name, read=[f"{name}/*"], write=[f"{name}/*"])
+        yield started
+
+
 def client(node: Node, name: str | None = None) -> redis.Redis:
-    """Return a client with one connection, which repeats no command."""
-    return redis.Redis("127.0.0.1", node.raft_port, socket_timeout=60, client_name=name, retry=None, max_connections=1)
+    return redis_client(node, client_name=name, max_connections=1)
 
 
 def ask(node: Node, *command: object) -> Any:
@@ -44,14 +53,6 @@ def numsub(node: Node, channel: str) -> int:
 
 def names(connection: redis.Redis) -> list[str]:
     return sorted(each["name"] for each in connection.client_list() if each["name"])
-
-
-@contextmanager
-def subscribed(connection: redis.Redis, *channels: str, kind: str = "subscribe") -> Iterator[Any]:
-    with connection, connection.pubsub() as subscriber:
-        getattr(subscriber, kind)(*channels)
-        assert [subscriber.get_message(timeout=60)["type"] for _ in channels] == [kind] * len(channels)
-        yield subscriber
 
 
 def take(subscriber: Any, count: int) -> list[int]:
@@ -192,34 +193,27 @@ def test_the_messages_of_a_connection_keep_their_order(cluster: Cluster) -> None
             assert [take(each, count) for each in subscribers] == [list(range(count))] * 3
 
 
-@pytest.mark.long
-def test_the_order_holds_with_authentication(disposable: Cluster) -> None:
-    change(disposable, set="role", name="a", read=["a/*"], write=["a/*"])
-    add_user(disposable, "a", "a")
-    first, second = disposable.followers()
+def test_the_order_holds_with_authentication(secure: Cluster) -> None:
+    first, second = secure.followers()
     with ExitStack() as stack:
-        subscribers = [stack.enter_context(subscribed(as_redis(node, "a"), "a/order")) for node in disposable]
-        publisher = stack.enter_context(as_redis(first, "a"))
-        count = publish_in_every_way(publisher, "a/order")
+        subscribers = [stack.enter_context(subscribed(redis_client(node, "c"), "c/order")) for node in secure]
+        publisher = stack.enter_context(redis_client(first, "c"))
+        count = publish_in_every_way(publisher, "c/order")
         assert [take(each, count) for each in subscribers] == [list(range(count))] * 3
         with paused(second):
-            publisher.publish("a/order", 0)
-            publisher.eval(PUBLISH, 0, "a/order", 1)
-            publisher.publish("a/order", 2)
+            publisher.publish("c/order", 0)
+            publisher.eval(PUBLISH, 0, "c/order", 1)
+            publisher.publish("c/order", 2)
         assert [take(each, 3) for each in subscribers] == [[0, 1, 2]] * 3
 
 
-@pytest.mark.long
-def test_users_see_and_kill_only_their_own_on_other_nodes(disposable: Cluster) -> None:
-    for name in "ab":
-        change(disposable, set="role", name=name, read=[f"{name}/*"], write=[f"{name}/*"])
-        add_user(disposable, name, name)
-    here, there = disposable.followers()
+def test_users_see_and_kill_only_their_own_on_other_nodes(secure: Cluster) -> None:
+    here, there = secure.followers()
     with ExitStack() as stack:
         for name in "ab":
-            stack.enter_context(subscribed(as_redis(there, name), f"{name}/news"))
-            stack.enter_context(subscribed(as_redis(there, name), f"{name}/*", kind="psubscribe"))
-        a, b = (stack.enter_context(as_redis(here, name)) for name in "ab")
+            stack.enter_context(subscribed(redis_client(there, name), f"{name}/news"))
+            stack.enter_context(subscribed(redis_client(there, name), f"{name}/*", kind="psubscribe"))
+        a, b = (stack.enter_context(redis_client(here, name)) for name in "ab")
         assert a.pubsub_channels() == [b"a/news"]
         assert a.pubsub_numsub("a/news", "b/news") == [(b"a/news", 1), (b"b/news", 0)]
         assert a.pubsub_numpat() == 1
@@ -227,7 +221,7 @@ def test_users_see_and_kill_only_their_own_on_other_nodes(disposable: Cluster) -
         assert a.client_kill_filter(user="b") == 0
         assert a.client_kill_filter(_type="pubsub") == 2
         assert [each["user"] for each in b.client_list()] == ["b"] * 3
-        change(disposable, set="role", name="a", read=["a/*"], write=[], rights=["members"])
+        change(secure, set="role", name="a", read=["a/*"], write=[], rights=["members"])
         assert a.client_kill_filter(user="b") == 3
 
 
@@ -283,3 +277,58 @@ def test_nodes_count_each_other_as_they_are_upgraded(tmp_path: Path) -> None:
                 within_s=60, what=f"the counts {expected}",
             )  # fmt: skip
         assert not [node.node_id for node in cluster if "closing the link" in node.log_text()]
+
+
+def test_every_node_delivers_committed_messages_once_and_in_order(cluster: Cluster) -> None:
+    with ExitStack() as stack:
+        news = [stack.enter_context(subscribed(client(node), "a/news")) for node in cluster]
+        events = [stack.enter_context(subscribed(client(node), "__keyspace@0__:a/count")) for node in cluster]
+        for number, node in enumerate([*cluster, *cluster]):
+            with client(node) as publisher:
+                with pytest.raises(redis.ResponseError, match="value too large"):
+                    publisher.eval(WRITE_AND_PUBLISH + " redis.call('setrange', 'large', 500000000, 'x')", 0, "aborted")
+                publisher.eval(WRITE_AND_PUBLISH, 0, number)
+        with client(cluster.leader()) as publisher:
+            publisher.eval(WRITE_AND_PUBLISH + " redis.call('del', 'a/count')", 0, "last")
+        assert [messages(each, 7) for each in news] == [[b"0", b"1", b"2", b"3", b"4", b"5", b"last"]] * 3
+        assert [messages(each, 8) for each in events] == [[b"incrby"] * 7 + [b"del"]] * 3
+
+
+def test_internal_channels_are_not_reachable(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    with client(leader) as publisher, client(follower) as other, subscribed(client(follower), "a/news") as subscriber:
+        name = other.script_load("return 36")
+        with pytest.raises(redis.ResponseError, match="reserved"):
+            publisher.publish("\0script-flush", "")
+        publisher.eval("redis.call('publish', ARGV[2], '') " + WRITE_AND_PUBLISH, 0, "done", "\0script-flush")
+        assert messages(subscriber, 1) == [b"done"]
+        assert other.script_exists(name) == [True]
+
+
+@pytest.mark.long
+def test_a_restarted_node_does_not_deliver_old_messages(cluster: Cluster) -> None:
+    leader, (follower, other) = cluster.leader(), cluster.followers()
+    follower.kill()
+    with client(leader) as publisher:
+        publisher.eval(WRITE_AND_PUBLISH, 0, "old")
+    with ExitStack() as stack:
+        with paused(leader, other):     # so that the node catches up only after the subscription
+            follower.start()
+            eventually(follower.listens, within_s=60, what="the restart")
+            subscriber = stack.enter_context(subscribed(client(follower), "a/news"))
+
+        def publish() -> Any:
+            with client(cluster.leader()) as publisher:
+                publisher.eval(WRITE_AND_PUBLISH, 0, "new")
+            return subscriber.get_message(timeout=1)
+
+        assert eventually(publish, within_s=60, what="a message")["data"] == b"new"
+
+
+def test_a_loaded_script_runs_immediately_also_after_a_flush(secure: Cluster) -> None:
+    """With authentication, clients' messages wait for a read round, which EVALSHA would overtake."""
+    with redis_client(secure.followers()[0]) as connection:
+        script = connection.register_script("return 7")
+        for _ in range(100):
+            assert script() == 7
+            connection.script_flush()

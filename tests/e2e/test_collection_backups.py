@@ -1,4 +1,4 @@
-"""Backups, log archives and Raft snapshots carry collections of many pages."""
+"""Backups and log archives carry collections of many pages."""
 
 from __future__ import annotations
 
@@ -92,24 +92,3 @@ def test_garbage_collection_resumes_after_a_restore(tmp_path: Path) -> None:
         assert node.stop() == 0
         assert private_records(node) < 5
         assert examine(node.data_path)["whole"]
-
-
-def test_a_lagging_node_gets_collections_in_a_snapshot(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, extra=SMALL) as cluster, raw_redis(leader := cluster.leader()) as call:
-        away = cluster.followers()[0]
-        away.kill()
-        fill(call)
-        filled = health(leader)["applied_index"]
-
-        def is_compacted() -> bool:
-            call("SET", "padding", b"x" * 100_000)
-            pages = [node.request("GET", "/cluster/log?limit=1")[1] for node in cluster if node.running]
-            return all(page["first_index"] > filled for page in pages)
-
-        eventually(is_compacted, within_s=120, what="compaction of the log")
-        away.start()
-        call("LSET", "list/large", 500, "a patch of a page from the snapshot")
-        expected = health(leader)["state_hash"]
-        eventually(lambda: away.listens() and health(away)["state_hash"] == expected, within_s=120, what="catching up")
-        with raw_redis(away) as local:
-            assert contents(local) == contents(call)

@@ -3,42 +3,37 @@
 from __future__ import annotations
 
 import json
-import os
-import socket
 import struct
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Protocol
 
 import pytest
 import redis
 
 from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, Status
-from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.errors import FastKVError
-from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import (
-    CLIENT_ROLE,
     ScanRequest,
     decode_scan_page,
     encode_get,
     encode_get_as_of,
-    encode_hello_body,
     encode_scan_request,
 )
 from fastkv.wire.transactions import Compare, encode_lease_argument
 from fastkv.wire.watches import WatchRequest, decode_leases, encode_watch
-from tests.e2e.users import add_user, as_admin, as_redis, authority_of, change, started
+from tests.cli.in_process import run
+from tests.framework.clients import User, binary_client, cli_environment, raw_client, redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.security import add_user, change, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
 Request = tuple[int, bytes]
+Ask = Callable[[int, Request], tuple[int, bytes]]
+"""Sends a request to a database, and returns the status and the body of its first response."""
 LONG = "L" * 4094
 GRANTS: dict[str, list[object]] = {
     "prefix": ["p/*"],
@@ -55,12 +50,10 @@ DATABASES = {"prefix": {0}, "zero": {0}, "one": {1}, "some": {1, 2}, "all": {0, 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    for cluster in started(tmp_path_factory, PROTOCOL_VERSION, users=""):
+    with running_secure_cluster(tmp_path_factory.mktemp("cluster")) as started:
         for name, ranges in GRANTS.items():
-            change(cluster, set="role", name=name, read=ranges, write=ranges)
-            add_user(cluster, name, name)
-        add_user(cluster, "root", "admin")
-        yield cluster
+            add_user(started, name, read=ranges, write=ranges)
+        yield started
 
 
 @pytest.fixture
@@ -68,30 +61,14 @@ def node(cluster: Cluster) -> Node:
     return cluster.followers()[0]
 
 
-class Ask(Protocol):
-    def __call__(self, db: int, request: Request) -> tuple[int, bytes]:
-        """Send a request to a database, and return the status and the body of its first response."""
-
-
 @contextmanager
-def connected(node: Node, user: str = "") -> Iterator[Ask]:
-    raw = socket.create_connection(("127.0.0.1", node.raft_port), 60)
-    if node.tls is not None:
-        raw = node.tls.wrap_socket(raw, server_hostname="127.0.0.1")
-    request_ids = iter(range(1 << 32))
-    with closing(raw), raw.makefile("rb") as replies:
+def connected(node: Node, user: User = None) -> Iterator[Ask]:
+    def ask(db: int, request: Request) -> tuple[int, bytes]:
+        request_id = raw.send(*request, db=db)
+        frames = iter(raw.read, None)       # including the events of earlier watches
+        return next((frame.code, frame.body) for frame in frames if frame.request_id == request_id)
 
-        def ask(db: int, request: Request) -> tuple[int, bytes]:
-            request_id = next(request_ids)
-            raw.sendall(encode_frame(request[0], 0, db, request_id, request[1]))
-            while True:     # skips the events of earlier watches
-                length, _, _, status, replied_to = struct.unpack("<IBBHQ", replies.read(16))
-                body = replies.read(length)
-                if replied_to == request_id:
-                    return status, body
-
-        credentials = f"Bearer {user}.secret".encode() if user else b""
-        assert ask(0, (Opcode.HELLO, encode_hello_body(CLIENT_ROLE, "", "", credentials)))[0] == Status.OK
+    with raw_client(node, user) as raw:
         yield ask
 
 
@@ -217,7 +194,7 @@ def test_grants_tell_long_keys_apart(node: Node) -> None:
 
 
 def test_channels_need_permission_in_database_0(node: Node) -> None:
-    with as_redis(node, "zero") as zero, as_redis(node, "one") as one:
+    with redis_client(node, "zero") as zero, redis_client(node, "one") as one:
         assert zero.publish("p/news", "hello") == 0
         with pytest.raises(redis.exceptions.NoPermissionError):
             one.publish("p/news", "hello")
@@ -226,7 +203,7 @@ def test_channels_need_permission_in_database_0(node: Node) -> None:
 def test_a_role_grants_channels_without_keys(cluster: Cluster, node: Node) -> None:
     fastkv_command(node, "role", "set", "news", "--channel", "news/*", "--channel", "alerts")
     add_user(cluster, "news", "news")
-    with as_redis(node, "news") as client, as_redis(cluster.leader(), "news") as other, other.pubsub() as subscriber:
+    with redis_client(node, "news") as client, redis_client(cluster.leader(), "news").pubsub() as subscriber:
         subscriber.psubscribe("news/*")
         subscriber.subscribe("alerts")
         assert [subscriber.get_message(timeout=30)["data"] for _ in range(2)] == [1, 2]
@@ -241,15 +218,14 @@ def test_a_role_grants_channels_without_keys(cluster: Cluster, node: Node) -> No
             with pytest.raises(redis.exceptions.NoPermissionError):
                 client.execute_command(*denied)
     assert "news/* (channels), alerts (channels)" in fastkv_command(node, "role", "list")
-    with as_redis(node, "root") as root:
+    with redis_client(node) as root:
         assert any(line.startswith("user news on &news/* &alerts alldbs ") for line in root.acl_list())
         assert root.acl_dryrun("news", "PUBLISH", "alerts", "m") == b"OK"
 
 
 def test_all_channels_give_no_access_to_data(cluster: Cluster, node: Node) -> None:
-    change(cluster, set="role", name="radio", read=[{"channels": "*"}], write=[{"channels": "*"}])
-    add_user(cluster, "radio", "radio")
-    with as_redis(node, "radio") as client, connected(node, "radio") as ask:
+    add_user(cluster, "radio", read=[{"channels": "*"}], write=[{"channels": "*"}])
+    with redis_client(node, "radio") as client, connected(node, "radio") as ask:
         assert client.publish("anything", "m") == 0
         load = "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() end)"
         for denied in ("PSUBSCRIBE", "__keyspace@0__:*"), load, ("FLUSHALL",), ("KEYS", "*"):
@@ -260,7 +236,7 @@ def test_all_channels_give_no_access_to_data(cluster: Cluster, node: Node) -> No
 
 
 def test_copy_needs_permission_on_the_target_only_in_its_database(node: Node) -> None:
-    with as_redis(node, "copier") as client:
+    with redis_client(node, "copier") as client:
         client.set("from/k", "v")
         assert client.copy("from/k", "to/k", destination_db="1")
         for db in ("0", "2"):
@@ -269,9 +245,9 @@ def test_copy_needs_permission_on_the_target_only_in_its_database(node: Node) ->
 
 
 def fastkv_command(node: Node, *arguments: str) -> str:
-    environment = {**os.environ, "FASTKV_ACCESS_TOKEN": "root.secret", "FASTKV_CA": str(authority_of(node))}
-    command = [sys.executable, "-m", "fastkv", *arguments, "--endpoints", node.endpoint]
-    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=True).stdout
+    result = run(*arguments, env=cli_environment(node))
+    assert result.exit_code == 0, result.output
+    return result.stdout
 
 
 def test_roles_name_databases_on_the_command_line_and_over_http(node: Node) -> None:
@@ -284,7 +260,7 @@ def test_roles_name_databases_on_the_command_line_and_over_http(node: Node) -> N
 
 
 def test_only_authenticated_clients_see_the_key_counts(node: Node) -> None:
-    with connected(node, "all") as ask, as_admin(node) as admin:
+    with connected(node, "all") as ask, binary_client(node) as admin:
         assert ask(9, put(b"k"))[0] == ask(9, get(b"k"))[0] == Status.OK
         assert admin.status()["health"]["databases"]["9"] == 1
     assert node.request("GET", "/cluster/overview")[1]["health"]["databases"]["9"] == 1
@@ -292,9 +268,8 @@ def test_only_authenticated_clients_see_the_key_counts(node: Node) -> None:
     assert "db9 1" in fastkv_command(node, "inspect", "status")
 
 
-@pytest.mark.long
-def test_a_role_cannot_name_a_database_before_version_7(tmp_path_factory: pytest.TempPathFactory) -> None:
-    for cluster in started(tmp_path_factory, 6, users=""):
+def test_a_role_cannot_name_a_database_before_version_7(tmp_path: Path) -> None:
+    with running_secure_cluster(tmp_path, environment={"KV_PROTOCOL_VERSION": "6"}, in_process=True) as cluster:
         followers = cluster.followers()
         with pytest.raises(FastKVError, match="do not support permissions on databases"):
             change(followers, set="role", name="new", read=[{"keys": "*", "db": 0}])
@@ -302,9 +277,8 @@ def test_a_role_cannot_name_a_database_before_version_7(tmp_path_factory: pytest
         assert followers[0].request("GET", "/cluster/access")[1]["roles"].keys() == {"admin", "old"}
 
 
-@pytest.mark.long
 def test_keys_beyond_a_lowered_limit_are_reported(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1) as cluster:
+    with running_cluster(tmp_path, 1, in_process=True) as cluster:
         (node,) = cluster
         with connected(node) as ask:
             assert ask(0, put(b"k"))[0] == ask(4, put(b"k"))[0] == Status.OK

@@ -15,9 +15,9 @@ from click.testing import CliRunner
 import fastkv
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.cli import cli
-from tests.api.etcd.client import EtcdClient
-from tests.api.etcd.secure import error_of, wait_for_port
+from tests.api.etcd.client import EtcdClient, error_of
 from tests.e2e.redis_collections import raw_redis
+from tests.framework.clients import wait_for_port
 from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = pytest.mark.e2e

@@ -2,15 +2,15 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-import yaml
 
-from tests.api.etcd.secure import secure_nodes
-from tests.framework.cluster import eventually
+from tests.framework.clients import cli_environment, tls_files
+from tests.framework.security import running_secure_cluster
 from tests.redis.queues.packages import provide
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -52,20 +52,15 @@ def code(page, language):
 
 @pytest.fixture
 def shell(tmp_path):
-    (tmp_path / "admin").write_text("admin:secret")
-    auth = {"enabled": True, "admin_file": str(tmp_path / "admin")}
-    with secure_nodes(tmp_path, 1, auth=auth, **yaml.safe_load(code("job-queues.md", "yaml"))) as nodes:
-        port = str(nodes.ports[0][0])
-        environment = os.environ | {
-            "FASTKV_ENDPOINTS": f"127.0.0.1:{port}", "FASTKV_CA": nodes.ca, "FASTKV_USER": "admin",
-            "FASTKV_PASSWORD": "secret", "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        }  # fmt: skip
+    with running_secure_cluster(tmp_path, 1, extra=code("job-queues.md", "yaml")) as (node,):
+        shutil.copy(*tls_files(node), tmp_path)
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        environment = os.environ | cli_environment(node) | {"PATH": path}
 
         def run(script, **more):
-            script = re.sub(r'fastkv(:|", port: )9001', rf"127.0.0.1\g<1>{port}", script)
+            script = re.sub(r'fastkv(:|", port: )9001', rf"127.0.0.1\g<1>{node.raft_port}", script)
             return subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment | more).returncode == 0
 
-        eventually(lambda: run("fastkv put greeting hello"), within_s=120, what="the first user")
         yield run
 
 

@@ -20,13 +20,9 @@ from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 pytestmark = pytest.mark.e2e
 
 WITHIN_S = 60.0
-# Long limits, so that nothing expires while a test inspects it; a short log, so that a restarted node needs a snapshot.
+# Long limits, so that nothing expires while a test inspects it.
 CONFIG = """
-raft:
-  snapshot_log_bytes: 65536
 storage:
-  segment_bytes: 1048576
-  checkpoint_wal_bytes: 1048576
   checkpoint_age_s: 1
 limits:
   leader_wait_ms: 40000
@@ -275,25 +271,3 @@ def test_without_a_majority_there_is_no_leader_and_writes_fail(cluster: Cluster)
     shown = until(alone, lambda now: now["server_has_leader"] == 1, "a leader")
     assert shown["raft_proposals_pending"] == 0
     assert shown["raft_proposals_failed_total"] == before["raft_proposals_failed_total"] + 1
-
-
-def test_a_snapshot_that_is_fetched(cluster: Cluster) -> None:
-    leader, away = cluster.leader(), cluster.followers()[0]
-
-    def log() -> dict[str, int]:
-        return dict(leader.request("GET", "/cluster/log?limit=1")[1])
-
-    away.kill()
-    had = log()["last_index"]
-    sent = {node.node_id: Scrape(node)["snapshot_sent_bytes_total"] for node in cluster if node is not away}
-    for number in range(8):
-        assert leader.put(f"big/{number}", str(number) * 500_000)[0] in (200, 201)
-    # The leader keeps the log for a member until that has been silent for an election timeout.
-    eventually(lambda: log()["first_index"] > had + 1, within_s=WITHIN_S, what="a log that lacks what the node needs")
-    away.start()
-    eventually(away.status, within_s=WITHIN_S, what="the node to answer")
-    shown = until(away, lambda now: now["snapshots_installed_total"] == 1, "a snapshot to be installed")
-    received = shown["snapshot_received_bytes_total"]
-    assert received > 500_000       # it may be of a checkpoint that has only the first of the values
-    now = {node.node_id: Scrape(node)["snapshot_sent_bytes_total"] for node in cluster if node is not away}
-    assert sum(now[name] - sent[name] for name in now) >= received

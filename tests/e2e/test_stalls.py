@@ -9,11 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.net.ca import CertificateAuthority
-from fastkv.net.certificates import WILDCARD_NODE
 from tests.e2e.scrape import metric
-from tests.e2e.tls import context, settings
 from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.security import running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -33,23 +31,11 @@ runpy.run_module("fastkv", run_name="__main__")
 @pytest.fixture
 def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     tls, busy_ms = request.param
-    extra, certs = "raft: {election_timeout_ms: 1000}\nlogging: {level: debug}\n", tmp_path / "certs"
-    if tls:
-        CertificateAuthority.create(certs, "tests", days=1).node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
-        extra += settings(certs, "")
-    cluster = Cluster(tmp_path, extra=extra)
-    try:
-        for node in cluster:
-            node.tls = context(certs) if tls else None
-            node.start(wrap=(sys.executable, "-c", STALLING_NODE, str(busy_ms)))
-        cluster.leader()
-        eventually(
-            lambda: all(node.log_text().count("ready to send BUSY to") >= 2 for node in cluster),
-            within_s=60, what="the connections for BUSY",
-        )  # fmt: skip
-        yield cluster
-    finally:
-        cluster.close()
+    settings = {"raft": {"election_timeout_ms": 1000}, "logging": {"level": "debug"}}
+    wrap = sys.executable, "-c", STALLING_NODE, str(busy_ms)
+    with running_secure_cluster(tmp_path, tls=tls, auth=False, settings=settings, wrap=wrap) as nodes:
+        eventually(lambda: all(node.log_text().count("ready to send BUSY to") >= 2 for node in nodes), what="the links")
+        yield nodes
 
 
 def stall(*nodes: Node) -> None:

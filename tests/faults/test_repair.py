@@ -10,17 +10,15 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import fastkv
-from fastkv.version import PROTOCOL_VERSION
-from tests.e2e import users
-from tests.e2e.credentials import PASSWORD
+from tests.framework.clients import binary_client, cli_environment
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.security import running_secure_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e]
 
@@ -200,19 +198,17 @@ def test_a_node_with_a_corrupt_log_becomes_a_new_member(cluster: Cluster) -> Non
         eventually(lambda: roles(kv) == dict.fromkeys(cluster.nodes, "voter"), within_s=LIMIT_S, what="its vote")
 
 
-def test_repair_reaches_a_cluster_with_tls(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with contextmanager(users.started)(tmp_path_factory, PROTOCOL_VERSION, users="") as cluster:
+def test_repair_reaches_a_cluster_with_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with running_secure_cluster(tmp_path) as cluster:
         odd, other = cluster.followers()
-        with users.as_admin(odd) as kv:
+        with binary_client(odd) as kv:
             for _ in range(10):
                 kv.put("k", "v" * 3000)
                 kv.get("k")
         assert odd.stop() == 0
         damage_log(odd)
-        for name, value in {"CA": str(users.authority_of(odd)), "USER": "admin", "PASSWORD": PASSWORD}.items():
-            monkeypatch.setenv(f"FASTKV_{name}", value)
+        for name, value in cli_environment(other).items():
+            monkeypatch.setenv(name, value)
         repaired = fastkv_command("repair", str(odd.data_path), "--yes", "--endpoints", other.endpoint)
         assert odd.node_id in {member["id"] for member in repaired["added"]}
 

@@ -12,8 +12,8 @@ import redis
 from redis.exceptions import ExecAbortError, MovedError
 
 from fastkv.chaos.ports import free_ports
-from tests.api.etcd.secure import wait_for_port
 from tests.e2e.leadership import transfer_leadership
+from tests.framework.clients import wait_for_port
 from tests.framework.cluster import eventually
 from tests.redis.clients.scenario import FAULTS
 from tests.redis.clients.writers import Writer

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import yaml
 
 from fastkv.chaos.ports import HOST
-from tests.api.etcd.secure import wait_for_port
+from tests.framework.clients import wait_for_port
 
 
 @contextlib.contextmanager

@@ -21,8 +21,8 @@ from tests.api.etcd.conftest import SETTINGS
 from tests.api.etcd.etcdctl import Etcdctl
 from tests.api.etcd.gateway import fetch
 from tests.api.etcd.members import joining
-from tests.api.etcd.secure import wait_for_port
 from tests.api.etcd.watch_stream import WatchStream
+from tests.framework.clients import wait_for_port
 from tests.framework.cluster import eventually
 
 needs_etcdctl = pytest.mark.needs("etcdctl")

@@ -22,11 +22,11 @@ from google.protobuf.json_format import MessageToDict
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.testing import TemporaryCluster
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import TIMEOUT_S, EtcdClient, log_in
 from tests.api.etcd.conftest import SETTINGS, running_etcd
 from tests.api.etcd.kv_requests import NAMES, Requests
-from tests.api.etcd.secure import PASSWORD, log_in
 from tests.api.etcd.watch_stream import WatchStream
+from tests.framework.clients import PASSWORD
 
 SEEDS = [int(seed) for seed in os.environ.get("FASTKV_ETCD_SEEDS", "35").split()]
 REQUESTS_PER_ROUND = 250

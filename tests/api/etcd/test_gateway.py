@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import ssl
 from base64 import b64decode
 from contextlib import closing
 from http.client import HTTPConnection
@@ -16,7 +15,6 @@ from fastkv.api.etcd.json_codec import MAX_ITEMS, encode_message, fill_message, 
 from fastkv.api.etcd.schema import pb
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.gateway import b64, fetch, open_stream, post
-from tests.api.etcd.secure import PASSWORD, secure_nodes
 from tests.framework.cluster import eventually
 
 
@@ -170,27 +168,3 @@ def test_a_disconnect_cancels_a_waiting_lock(url):
         connection.request("POST", "/v3/lock/lock", json.dumps(second))
         eventually(lambda: contenders() == "2", within_s=TIMEOUT_S, what="the second contender")
     eventually(lambda: contenders() == "1", within_s=TIMEOUT_S, what="its removal")
-
-
-@pytest.mark.e2e
-def test_tokens_certificates_and_plaintext_probes(tmp_path):
-    (tmp_path / "admin").write_text(f"admin:{PASSWORD}")
-    with secure_nodes(tmp_path, 1, auth={"enabled": True, "admin_file": str(tmp_path / "admin")}) as nodes:
-        (url,) = nodes.urls
-        nodes.authority.client("admin", 30)
-        anonymous, certified = (ssl.create_default_context(cafile=nodes.ca) for _ in range(2))
-        certified.load_cert_chain(tmp_path / "admin.crt", tmp_path / "admin.key")
-
-        def call(route, body, tls=anonymous, **headers):
-            status, text = fetch(url, f"/v3/{route}", body, headers, tls)
-            return json.loads(text) | {"status": status}
-
-        login, read = {"name": "admin", "password": PASSWORD}, {"key": b64(b"k")}
-        token = eventually(lambda: call("auth/authenticate", login).get("token"), within_s=TIMEOUT_S, what="a token")
-        assert call("kv/range", read, Authorization=token)["status"] == 200
-        assert call("kv/range", read, certified)["status"] == 200
-        assert call("kv/range", read, Authorization="wrong")["status"] == 401
-        assert call("maintenance/snapshot", {})["message"] == "etcdserver: user name is empty"
-        assert call("cluster/member/list", {})["members"][0]["clientURLs"] == [url]
-        assert fetch(url, "/livez") == (200, b"ok\n")
-        assert b"requires TLS" in fetch(url, "/v3/cluster/member/list", {})[1]

@@ -6,6 +6,7 @@ import contextlib
 import gzip
 import json
 import subprocess
+from pathlib import Path
 
 import grpc
 import pytest
@@ -14,11 +15,12 @@ from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import pb
 from fastkv.chaos.ports import HOST, free_ports
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import TIMEOUT_S, EtcdClient, etcd_client, log_in
 from tests.api.etcd.gateway import b64, fetch
 from tests.api.etcd.raw import RawClient, framed
-from tests.api.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes, wait_for_port
+from tests.framework.clients import certificates, tls_files, wait_for_port
 from tests.framework.cluster import eventually
+from tests.framework.security import authority, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 HAPROXY = "/usr/sbin/haproxy"
@@ -109,16 +111,16 @@ def test_a_json_watch_streams_and_ends_with_its_client(cluster, etcd):
 
 
 @contextlib.contextmanager
-def haproxy(nodes):
+def haproxy(node):
     """Terminate TLS in front of a node, offer both versions on both sides, and yield the URL."""
     (port,) = free_ports(1)
-    pem, config = nodes.directory / "proxy.pem", nodes.directory / "haproxy.cfg"
-    certificate = nodes.authority.node("proxy", "proxy", [HOST], 2)
+    pem, config = certificates(node) / "proxy.pem", certificates(node) / "haproxy.cfg"
+    certificate = authority(node).node("proxy", "proxy", [HOST], 2)
     pem.write_bytes(certificate.read_bytes() + certificate.with_suffix(".key").read_bytes())
     config.write_text(
         f"listen etcd\n mode http\n timeout connect 60s\n timeout client 60s\n timeout server 60s\n"
         f" bind {HOST}:{port} ssl crt {pem} alpn h2,http/1.1\n"
-        f" server node {HOST}:{nodes.ports[0][2]} ssl ca-file {nodes.ca} alpn h2,http/1.1\n"
+        f" server node {HOST}:{node.etcd_port} ssl ca-file {certificates(node)}/ca.crt alpn h2,http/1.1\n"
     )
     with subprocess.Popen([HAPROXY, "-db", "-f", config]) as process:
         try:
@@ -131,20 +133,15 @@ def haproxy(nodes):
 @pytest.mark.needs(HAPROXY)
 @pytest.mark.needs("curl")
 def test_grpc_and_json_pass_through_one_proxy_with_a_login(tmp_path):
-    (tmp_path / "admin").write_text(f"admin:{PASSWORD}")
-    auth = {"enabled": True, "admin_file": str(tmp_path / "admin")}
-    with secure_nodes(tmp_path, 1, auth=auth) as nodes, haproxy(nodes) as url, connect(nodes) as direct:
-        eventually(
-            lambda: not error_of(direct, "Auth/Authenticate", name="admin", password=PASSWORD),
-            within_s=TIMEOUT_S, what="the administrator",
-        )  # fmt: skip
+    with running_secure_cluster(tmp_path, 1, etcd=True) as (node,), haproxy(node) as url, etcd_client(node) as direct:
+        (ca,) = tls_files(node)
         token, large = log_in(direct, "admin"), {"key": b64(b"k"), "value": b64(bytes(1 << 20))}
-        for target in (url, nodes.urls[0]):
-            options = ["--cacert", nodes.ca, "-H", f"Authorization: {token}"]
+        for target in (url, node.etcd_url):
+            options = ["--cacert", ca, "-H", f"Authorization: {token}"]
             assert curl(f"{target}/v3/kv/put", *options, body=large)[:2] == (2, 200)
             assert curl(f"{target}/metrics", *options)[1] == 200
-            assert curl(f"{target}/metrics", "--cacert", nodes.ca)[1] == 401
-            assert curl(f"{target}/v3/kv/range", "--cacert", nodes.ca, body={"key": b64(b"k")})[1] == 400
-            assert curl(f"{target}/health", "--cacert", nodes.ca)[1] == 200
-        with EtcdClient(url, grpc.ssl_channel_credentials((tmp_path / "ca.crt").read_bytes())) as client:
+            assert curl(f"{target}/metrics", "--cacert", ca)[1] == 401
+            assert curl(f"{target}/v3/kv/range", "--cacert", ca, body={"key": b64(b"k")})[1] == 400
+            assert curl(f"{target}/health", "--cacert", ca)[1] == 200
+        with EtcdClient(url, grpc.ssl_channel_credentials(Path(ca).read_bytes())) as client:
             assert len(client.call("KV/Range", [("token", token)], key=b"k").kvs[0].value) == 1 << 20

@@ -9,10 +9,10 @@ import pytest
 import yaml
 
 from fastkv.chaos.ports import HOST, free_ports
-from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.kubernetes import START_TIMEOUT_S, program
-from tests.api.etcd.secure import APISERVER, connect, error_of, secure_nodes
+from tests.framework.clients import tls_files
 from tests.framework.cluster import eventually
+from tests.framework.security import CERTIFIED_ADMIN, running_secure_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.needs(program("kubeadm"))]
 
@@ -27,10 +27,8 @@ def run(name, *arguments, **environment):
 
 def write_config(directory, nodes, port):
     version = run("kubeadm", "version", "-o", "short").stdout.strip()     # otherwise it asks the internet
-    etcd = {
-        "endpoints": nodes.urls, "caFile": nodes.ca,
-        "certFile": f"{nodes.directory}/{APISERVER}.crt", "keyFile": f"{nodes.directory}/{APISERVER}.key",
-    }  # fmt: skip
+    files = zip(("caFile", "certFile", "keyFile"), tls_files(nodes[0], CERTIFIED_ADMIN), strict=True)
+    etcd = dict(files, endpoints=[node.etcd_url for node in nodes])
     arguments = {"bind-address": HOST, "endpoint-reconciler-type": "none"}
     node = {"name": "localhost", "criSocket": f"unix://{directory}/none.sock", "imagePullPolicy": "Never"}
     common = {"apiVersion": "kubeadm.k8s.io/v1beta4"}
@@ -59,8 +57,8 @@ def test_the_preflight_checks_and_the_control_plane_phases(tmp_path):
         return run("kubectl", kubeconfig, f"--cache-dir={tmp_path}/cache", *arguments)
 
     kubeconfig = f"--kubeconfig={tmp_path}/super-admin.conf"
-    with secure_nodes(tmp_path, 3, tls={"verify_clients": True}) as nodes, connect(nodes, 0, APISERVER) as client:
-        eventually(lambda: not error_of(client, "KV/Range", key=b"k"), within_s=TIMEOUT_S, what="a leader")
+    with running_secure_cluster(tmp_path, auth=False, etcd=True, settings={"tls": {"verify_clients": True}}) as cluster:
+        nodes = list(cluster)
         config = write_config(tmp_path, nodes, *free_ports(1))
 
         # This host has no container runtime. An ignored check still runs, and warns under its name if it fails.
@@ -81,9 +79,12 @@ def test_the_preflight_checks_and_the_control_plane_phases(tmp_path):
                     within_s=START_TIMEOUT_S, what="the API server",
                 )  # fmt: skip
                 phase("upload-config", "kubeadm", kubeconfig)
-                nodes.restart(1, 2)
+                for node in nodes[1:]:
+                    node.kill()
+                    node.start()
+                cluster.wait_until_ready()
                 phase("bootstrap-token", kubeconfig)
-                assert nodes.urls[2] in kubectl("get", "-n", "kube-system", "cm/kubeadm-config", "-o", "yaml").stdout
+                assert node.etcd_url in kubectl("get", "-n", "kube-system", "cm/kubeadm-config", "-o", "yaml").stdout
             finally:
                 apiserver.kill()
-        assert client.call("KV/Range", key=b"/registry/configmaps/kube-public/cluster-info").count == 1
+        assert node.get("%2Fregistry/configmaps/kube-public/cluster-info")[0] == 200

@@ -19,46 +19,38 @@ from fastkv.kv.auth import ADMIN, AuthDocument, User
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins
 from fastkv.service.upgrade import legacy_logins
-from tests.api.etcd.client import TIMEOUT_S
-from tests.api.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes
+from tests.api.etcd.client import TIMEOUT_S, error_of, etcd_client, log_in
 from tests.api.etcd.watch_stream import WatchStream
+from tests.framework.clients import redis_client
 from tests.framework.cluster import eventually
+from tests.framework.security import running_secure_cluster
 
 TTL_S = 4
 
 
 def start_nodes(directory, ttl_s):
-    (directory / "admin").write_text(f"admin:{PASSWORD}")
-    auth = {"enabled": True, "admin_file": str(directory / "admin"), "login_ttl_s": ttl_s}
-    return secure_nodes(
-        directory, 3, auth=auth, raft={"election_timeout_ms": 1000}, history={"bytes": 0},
-        storage={"segment_bytes": 1 << 20, "checkpoint_age_s": 1},
-    )  # fmt: skip
-
-
-def first_login(client):
-    def can_log_in():
-        return not error_of(client, "Auth/Authenticate", name="admin", password=PASSWORD)
-
-    eventually(can_log_in, within_s=TIMEOUT_S, what="the administrator")
-    return log_in(client, "admin")
+    settings = {
+        "auth": {"login_ttl_s": ttl_s}, "raft": {"election_timeout_ms": 1000}, "history": {"bytes": 0},
+        "storage": {"segment_bytes": 1 << 20, "checkpoint_age_s": 1},
+    }  # fmt: skip
+    return running_secure_cluster(directory, settings=settings, etcd=True)
 
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     with start_nodes(tmp_path_factory.mktemp("logins"), TTL_S) as running:
-        yield running
+        yield list(running)
 
 
 @pytest.mark.e2e
 @pytest.mark.long
 def test_a_token_lasts_while_a_connection_uses_it_and_expires_afterwards(nodes):
-    with connect(nodes, 0) as client, connect(nodes, 2) as unused:
-        token, abandoned = first_login(client), first_login(unused)
+    with etcd_client(nodes[0]) as client, etcd_client(nodes[2]) as unused:
+        token, abandoned = log_in(client, "admin"), log_in(unused, "admin")
         with WatchStream(client, [("token", token)]) as stream:
             stream.create(b"k")
             time.sleep(2.5 * TTL_S)
-            with connect(nodes, 1) as other:
+            with etcd_client(nodes[1]) as other:
                 assert error_of(other, "KV/Put", token, key=b"k") is None
                 assert error_of(other, "KV/Put", abandoned, key=b"k") == errors.INVALID_TOKEN
             assert stream.events(1)[0].kv.key == b"k"
@@ -67,25 +59,22 @@ def test_a_token_lasts_while_a_connection_uses_it_and_expires_afterwards(nodes):
 @pytest.mark.e2e
 @pytest.mark.parametrize(("token", "error"), [("_admin.wrong", errors.INVALID_TOKEN), (None, errors.USER_EMPTY)])
 def test_a_watch_without_a_valid_token_is_cancelled_with_the_reason(nodes, token, error):
-    with connect(nodes) as client:
-        first_login(client)
-        with WatchStream(client, [("token", token)] if token else ()) as stream:
-            for _ in range(2):
-                response = stream.create(b"k")
-                assert (response.created, response.canceled, response.cancel_reason) == (True, True, REJECTED[error])
+    with etcd_client(nodes[0]) as client, WatchStream(client, [("token", token)] if token else ()) as stream:
+        for _ in range(2):
+            response = stream.create(b"k")
+            assert (response.created, response.canceled, response.cancel_reason) == (True, True, REJECTED[error])
 
 
 @pytest.mark.e2e
 def test_a_token_is_random_is_not_stored_and_cannot_be_recorded_by_a_client(nodes):
-    with connect(nodes) as client:
-        token = first_login(client)
+    with etcd_client(nodes[0]) as client:
+        token = log_in(client, "admin")
     secret = token.rpartition(".")[2]
     assert len(urlsafe_b64decode(secret)) == 24, "too short to hold a nonce, a tag and a password"
-    stored = b"".join(file.read_bytes() for file in (nodes.directory / "data").glob("*/wal/*.wal"))
+    stored = b"".join(file.read_bytes() for file in nodes[0].data_path.parent.glob("*/wal/*.wal"))
     assert b"argon2" in stored
     assert secret.encode() not in stored
-    options = {"ssl": True, "ssl_ca_certs": nodes.ca, "username": "admin", "password": PASSWORD}
-    with redis.Redis("127.0.0.1", nodes.ports[0][0], **options) as session:
+    with redis_client(nodes[0]) as session:
         with pytest.raises(redis.ResponseError, match="unknown command"):
             session.execute_command(RENEW_LOGINS, 0, bytes(24))
         with pytest.raises(redis.ResponseError, match="Unknown Redis command"):
@@ -96,13 +85,17 @@ def test_a_token_is_random_is_not_stored_and_cannot_be_recorded_by_a_client(node
 @pytest.mark.e2e
 def test_one_token_and_old_watches_outlast_random_kills_and_compactions(tmp_path):
     rng, written, compacted = random.Random(46), [], 0
-    with start_nodes(tmp_path, 30) as nodes:
-        with connect(nodes) as client:
-            metadata = [("token", first_login(client))]
+    with start_nodes(tmp_path, 30) as (*nodes,):
+        with etcd_client(nodes[0]) as client:
+            metadata = [("token", log_in(client, "admin"))]
         began = time.monotonic()
         while time.monotonic() < began + 75:
-            nodes.restart(*rng.sample(range(3), rng.choice([1, 1, 2, 3])))
-            with connect(nodes, rng.randrange(3)) as client:
+            for node in (victims := rng.sample(nodes, rng.choice([1, 1, 2, 3]))):
+                node.kill()
+            for node in victims:
+                node.start()
+            eventually(lambda: all(node.listens() for node in nodes), what="the restart")
+            with etcd_client(nodes[rng.randrange(3)]) as client:
                 eventually(
                     lambda: not error_of(client, "KV/Range", metadata[0][1], key=b"k"),
                     within_s=TIMEOUT_S, what="a read with the token",

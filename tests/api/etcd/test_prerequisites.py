@@ -9,9 +9,8 @@ import pytest
 from fastkv.api.etcd import errors, server
 from fastkv.errors import ConfigError
 from fastkv.testing import TemporaryCluster
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import TIMEOUT_S, EtcdClient, error_of
 from tests.api.etcd.gateway import fetch
-from tests.api.etcd.secure import error_of
 from tests.framework.cluster import eventually
 
 

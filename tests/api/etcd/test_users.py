@@ -6,18 +6,13 @@ import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-import redis
 
-import fastkv
-from fastkv.api.etcd import errors
-from fastkv.chaos.ports import HOST
-from fastkv.errors import Unauthenticated
+from fastkv.api.etcd import auth, errors
 from fastkv.testing import TemporaryCluster
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import TIMEOUT_S, EtcdClient, error_of, etcd_client
 from tests.api.etcd.conftest import running_etcd
 from tests.api.etcd.etcdctl import Etcdctl
-from tests.api.etcd.secure import connect, error_of, log_in, secure_nodes
-from tests.framework.cluster import eventually
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("etcdctl")]
 
@@ -64,28 +59,6 @@ def test_a_runbook_gives_the_same_output_as_on_etcd_across_a_restart(tmp_path):
             cluster.restart(node)
 
 
-def test_enabling_authentication_locks_every_api_of_every_node_including_open_connections(tmp_path):
-    with secure_nodes(tmp_path, 3) as nodes, connect(nodes, 0) as first, connect(nodes, 2) as last:
-        eventually(lambda: not error_of(first, "KV/Put", key=b"k"), within_s=TIMEOUT_S, what="a leader")
-        raft_port = nodes.ports[2][0]
-        with (
-            fastkv.connect(f"{HOST}:{raft_port}", tls=nodes.ca, follow_leader=False) as kv,
-            redis.Redis(HOST, raft_port, ssl=True, ssl_ca_certs=nodes.ca) as session,
-        ):
-            assert (kv.get("k").value, session.get("k"), error_of(last, "KV/Range", key=b"k")) == (b"", b"", None)
-            first.call("Auth/UserAdd", name="root", password="secret")
-            first.call("Auth/UserGrantRole", user="root", role="root")
-            first.call("Auth/AuthEnable")
-            token = log_in(first, "root", "secret")
-            assert error_of(last, "KV/Put", key=b"k", value=b"anonymous") is not None
-            eventually(lambda: error_of(last, "KV/Range", key=b"k") == errors.USER_EMPTY, within_s=TIMEOUT_S, what="it")
-            with pytest.raises(Unauthenticated):
-                kv.get("k")
-            with pytest.raises(redis.ConnectionError):
-                session.get("k")
-            assert last.call("KV/Range", [("token", token)], key=b"k").kvs[0].value == b""
-
-
 def test_what_would_weaken_the_cluster_is_refused_with_the_reason(cluster):
     etcdctl = Etcdctl(cluster.nodes)
     etcdctl("user add root:secret")
@@ -113,13 +86,13 @@ def test_concurrent_changes_keep_each_other_and_what_etcd_cannot_express(cluster
 
 
 def test_a_locked_out_operator_can_ignore_the_switch(tmp_path):
-    with secure_nodes(tmp_path, 1) as nodes, connect(nodes) as etcd:
-        eventually(lambda: not error_of(etcd, "KV/Put", key=b"k"), within_s=TIMEOUT_S, what="a leader")
+    with running_cluster(tmp_path, 1, etcd=True) as (node,), etcd_client(node) as etcd:
+        assert error_of(etcd, "Auth/Authenticate", name="root", password="early") == auth.NOT_ENABLED
         etcd.call("Auth/UserAdd", name="root", password="forgotten")
         etcd.call("Auth/UserGrantRole", user="root", role="root")
         etcd.call("Auth/AuthEnable")
         assert error_of(etcd, "KV/Range", key=b"k") == errors.USER_EMPTY
-        with (tmp_path / "cluster.yaml").open("a") as config:
-            config.write("auth: {allow_online: false}\n")
-        nodes.restart(0)
+        node.configure(auth={"allow_online": False})
+        node.kill()
+        node.start()
         eventually(lambda: not error_of(etcd, "KV/Range", key=b"k"), within_s=TIMEOUT_S, what="an anonymous read")

@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import signal
-import subprocess
-import sys
 
 import grpc
 import pytest
-import yaml
 
 from fastkv import connect
 from fastkv.api.etcd import errors
-from fastkv.api.etcd.auth import REVOKED
 from fastkv.api.etcd.schema import pb
-from fastkv.chaos.ports import HOST, free_ports
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import SETTINGS
@@ -229,54 +223,6 @@ def test_a_node_without_history_lets_the_next_watch_start_and_reports_progress_b
             responses, error = read_until_error(stream)
         assert not any(response.canceled for response in responses)
         assert (responses[-1].header.revision, error) == (newest, errors.STOPPED)
-
-
-def has_administrator(client):
-    login = pb.AuthenticateRequest(name="root", password="password")
-    return client.stub("Auth/Authenticate").future(login, timeout=TIMEOUT_S).exception() is None
-
-
-@pytest.fixture
-def auth_node(tmp_path):
-    """An etcd client and an administrator's fastkv client, of a node that requires authentication."""
-    raft_port, http_port, etcd_port = free_ports(3)
-    (tmp_path / "admin").write_text("root:password")
-    (tmp_path / "admin").chmod(0o600)
-    nodes = {"node-1": {"raft": f"{HOST}:{raft_port}", "http": f"{HOST}:{http_port}"}}
-    (tmp_path / "node.yaml").write_text(yaml.safe_dump({
-        "cluster": {"data_dir": str(tmp_path / "data"), "nodes": nodes}, "storage": {"segment_bytes": 1 << 20},
-        "server": {"etcd_port": etcd_port}, "auth": {"enabled": True, "admin_file": str(tmp_path / "admin")},
-    }))  # fmt: skip
-    with subprocess.Popen([sys.executable, "-m", "fastkv", "serve", "--config", tmp_path / "node.yaml"]) as process:
-        try:
-            with EtcdClient(f"http://{HOST}:{etcd_port}") as client:
-                grpc.channel_ready_future(client.channel).result(TIMEOUT_S)
-                wait_until(lambda: has_administrator(client))
-                with connect(f"{HOST}:{raft_port}", user="root", password="password", timeout=TIMEOUT_S) as kv:
-                    yield client, kv
-        finally:
-            process.kill()
-
-
-def test_an_auth_change_ends_only_the_watches_that_it_forbids(auth_node):
-    client, kv = auth_node
-    sha256 = hashlib.sha256(b"secret").hexdigest()
-    kv.admin({"do": "rules", "set": "role", "name": "reader", "read": ["a", "b"]})
-    kv.admin({"do": "rules", "set": "user", "name": "app", "roles": ["reader"]})
-    kv.admin({"do": "rules", "set": "token", "name": "t", "user": "app", "sha256": sha256})
-    with WatchStream(client, (("token", "t.secret"),)) as stream:
-        refused = stream.create(b"c")
-        assert (refused.watch_id, refused.created, refused.canceled) == (-1, True, True)
-        assert refused.cancel_reason.endswith(errors.PERMISSION_DENIED.text)
-        stream.create(b"a")
-        stream.create(b"b")
-        kv.admin({"do": "rules", "set": "role", "name": "reader", "read": ["a"]})
-        kv.put_many({"a": "", "b": ""})
-        canceled, event = sorted([stream.receive(), stream.receive()], key=lambda each: -each.watch_id)
-        assert (canceled.cancel_reason, event.events[0].kv.key) == (refused.cancel_reason, b"a")
-        kv.admin({"do": "rules", "remove": "token", "name": "t"})
-        responses, error = read_until_error(stream)
-        assert (responses, error.code) == ([], REVOKED.code)
 
 
 @pytest.mark.long

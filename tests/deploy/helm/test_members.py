@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
-from fastkv.net.ca import CertificateAuthority
 from tests.deploy.helm.chart import CHART, pod_of, render
 from tests.deploy.manifests import run_in_pod
-from tests.e2e import tls
-from tests.framework.cluster import START_TIMEOUT_S, Cluster, eventually
+from tests.framework.clients import tls_files
+from tests.framework.cluster import START_TIMEOUT_S, eventually
+from tests.framework.security import running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -27,19 +27,11 @@ def members(monkeypatch):
 
 @pytest.fixture
 def cluster(request, members, tmp_path, monkeypatch):
-    count, certs = getattr(request, "param", 3), tmp_path / "certs"
-    CertificateAuthority.create(certs, "test", 2).node(f"test-{tmp_path.name}", "*", [], 2)
-    cluster = Cluster(tmp_path, count, extra=tls.settings(certs, ""))
-    monkeypatch.setenv("FASTKV_CA", str(certs / "ca.crt"))
-    monkeypatch.setenv("FASTKV_ENDPOINTS", cluster.endpoints)
-    for node in cluster:
-        node.tls = tls.context(certs)
-    try:
-        cluster.start()
-        wait_for_voters(members, count)
-        yield cluster
-    finally:
-        cluster.close()
+    with running_secure_cluster(tmp_path, getattr(request, "param", 3), auth=False) as started:
+        monkeypatch.setenv("FASTKV_CA", *tls_files(started.leader()))
+        monkeypatch.setenv("FASTKV_ENDPOINTS", started.endpoints)
+        wait_for_voters(members, len(started.nodes))
+        yield started
 
 
 def wait_for_voters(members, count, *down):

@@ -13,27 +13,17 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.cli.in_process import run
 from tests.e2e.capacity import MIB, client, etcdctl, metric, problems
+from tests.framework.apis import Api
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
-
-pytestmark = pytest.mark.e2e
 
 VALUE = b"v" * 10_000
 
 
-@pytest.fixture(scope="module")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as started:
-        yield started
-
-
 @pytest.fixture
-def cluster(shared_cluster: Cluster) -> Cluster:
-    leader = shared_cluster.leader()
+def cluster(cluster: Cluster) -> Iterator[Cluster]:
+    yield cluster
     for request in {"bytes": 0}, *({"db": db, "bytes": 0, "policy": "noeviction"} for db in range(2)):
-        assert set_quota(leader, request)[0] == 200
-    with client(leader) as connection:
-        connection.flushall()
-    return shared_cluster
+        assert set_quota(cluster.leader(), request)[0] == 200
 
 
 def set_quota(node: Node, request: dict[str, object]) -> tuple[int, dict]:
@@ -55,13 +45,21 @@ def test_the_idle_time_includes_the_reads_of_other_nodes_unless_they_do_not_touc
         assert observer.waitaof(1, 1, 0) == [1, 1]
 
 
-def test_each_api_reports_a_reached_quota_until_data_is_deleted(cluster: Cluster) -> None:
+def test_a_reached_quota_refuses_more_data_until_some_is_deleted(cluster: Cluster, api: type[Api]) -> None:
+    set_quota(cluster.leader(), {"bytes": len(VALUE)})
+    with api(cluster.followers()[0]) as each:
+        each.put("large", VALUE)
+        with pytest.raises(fastkv.QuotaExceeded):
+            each.put("more", b"x")
+        assert (each.get("more"), each.delete("large")) == (None, True)
+        each.put("more", b"x")
+
+
+def test_a_reached_quota_is_reported_and_a_refused_write_can_be_retried(cluster: Cluster) -> None:
     first, second = cluster.followers()
     assert "1.0 MiB" in run("quota", "set", "1MiB", "--endpoints", first.endpoint).output
     with fastkv.connect(first.endpoint, timeout=60, follow_leader=False) as kv, client(second, 1) as connection:
         kv.put("large", bytes(MIB))
-        with pytest.raises(fastkv.QuotaExceeded):
-            kv.put("more", "x")
         with pytest.raises(redis.OutOfMemoryError, match="The cluster has reached its quota of 1048576 bytes"):
             connection.set("more", "x")
         retry = {"Idempotency-Key": "once"}
@@ -95,6 +93,7 @@ def test_an_invalid_quota_is_explained(shared_cluster: Cluster, request_body: di
     assert message in body["error"]
 
 
+@pytest.mark.integration
 def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases(cluster: Cluster) -> None:
     reader, writer = cluster.followers()
     with client(reader, 1) as reads, client(writer, 1) as cache, client(writer) as queue, cache.pubsub() as events:
