@@ -1,12 +1,11 @@
 """Planted bugs, which show that the simulator's checks can fail.
 
 Each bug is a context manager that patches production code while it is active. Real systems have had these bugs.
-`test_bugs` runs seeds until one violates an invariant, and `python -m tests.sim --bugs` reports how many that takes.
+`test_bugs` runs seeds until one violates an invariant, and `python -m tests.sim --bug NAME` reports how many it takes.
 """
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
@@ -17,16 +16,26 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.executor import Job
+from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.kept_pops import RECOVER
 from fastkv._core.redis.overlay import Overlay
-from fastkv._core.redis.requests import Unexecuted
+from fastkv._core.redis.requests import ClientFlag, Unexecuted
+from fastkv.api.redis import master
+from fastkv.api.redis.master import MasterTracker
+from fastkv.api.redis.messaging.invalidations import Invalidations
+from fastkv.api.redis.messaging.tracker import Tracker
+from fastkv.api.redis.replies import NO_REPLY
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.clocks.deadlines import Deadlines
 from fastkv.node.clocks.peer_clocks import Age, PeerClocks
+from fastkv.node.readiness import ReadinessTracker
+from fastkv.node.redis.change_feed import ChangeFeed
 from fastkv.node.redis.command_leader import CommandLeader, _Origin
 from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.redis.pending_batch import DONE, BlockedCommand, PendingBatch
 from fastkv.node.redis.pop_recovery import PopRecovery
+from fastkv.node.replication.snapshots import SnapshotFetcher
 from fastkv.node.requests.pending_writes import ProposalQueue
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.sequencer import Sequencer
@@ -41,10 +50,11 @@ from fastkv.raft_log_types import HardState, Segment
 from fastkv.wire.commands import Execute
 from tests.reference.effects import HEADER
 from tests.reference.txn_codec import Transaction, decode
+from tests.sim.applications import DB
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryLogStore
 from tests.sim.memory_store import MemorySnapshot, MemoryStore
-from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PAUSES, MIXED_TIMEOUTS, STALE_STATUSES, draw
+from tests.sim.plan import LONG_PAUSES, NO_FEATURES, STALE_STATUSES, Feature, draw
 from tests.sim.process import Process
 from tests.sim.world import Violation, World
 
@@ -52,10 +62,11 @@ Switch = Callable[[], AbstractContextManager[Any]]
 
 
 class Bug(NamedTuple):
-    """A description, a context manager that plants the bug, and plan overrides that expose it quickly."""
+    """A description, a context manager that plants the bug, its features, and plan overrides that expose it quickly."""
 
     what: str
     switch: Switch
+    features: Feature
     hunt: dict[str, Any]
 
 
@@ -63,11 +74,12 @@ BUGS: dict[str, Bug] = {}
 NETWORK_FAULTS = (("weather", 2), ("crash leader", 2), ("scatter", 1), ("split", 1))
 
 
-def bug(name: str, what: str, **hunt: Any) -> Callable[[Switch], Switch]:
+def bug(name: str, what: str, features: Feature = NO_FEATURES, **hunt: Any) -> Callable[[Switch], Switch]:
     """Return a decorator that registers a bug."""
 
     def register(switch: Switch) -> Switch:
-        BUGS[name] = Bug(what, switch, {"extended_keys": False, "busy_signals": False} | hunt)
+        needed = features or (Feature.QUEUES if name.startswith("redis-") else NO_FEATURES)
+        BUGS[name] = Bug(what, switch, needed, {"extended_keys": False, "busy_signals": False} | hunt)
         return switch
 
     return register
@@ -158,11 +170,6 @@ def _() -> AbstractContextManager[Any]:
 )
 def _() -> AbstractContextManager[Any]:
     return mock.patch.object(LeaderLease, "revoke", return_value=None)
-
-
-@bug("lease-ignores-grants", "a leader derives its lease from its own election timeout", **MIXED_TIMEOUTS)
-def _() -> AbstractContextManager[Any]:
-    return mock.patch.object(LeaderLease, "granted", return_value=None)
 
 
 @bug("sync-tried-again", "a sync that failed is tried again, and succeeds; what it was for is gone")
@@ -348,7 +355,7 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(WatchFilter, "in_db", unbounded)
 
 
-# -- Redis commands: only the seeds from FIRST_REDIS_SEED on can expose these ------------------------------------------
+# -- Redis commands ----------------------------------------------------------------------------------------------------
 
 
 @bug("redis-early-resend", "a node sends a batch to a new leader before it has applied an entry of the new term")
@@ -531,17 +538,17 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(CommandLeader, "receive", requeue)
 
 
-@bug("redis-no-recovery", "the leader never returns the popped elements of a dead node", **KEPT_POPS)
+@bug("redis-no-recovery", "the leader never returns the popped elements of a dead node", Feature.POP_RECOVERY)
 def _() -> AbstractContextManager[Any]:
     return mock.patch.object(PopRecovery, "_recover_gone_holders", return_value=None)
 
 
-@bug("redis-releases-undelivered", "a node releases the popped elements that it could not deliver", **KEPT_POPS)
+@bug("redis-releases-undelivered", "a node releases popped elements that it could not deliver", Feature.POP_RECOVERY)
 def _() -> AbstractContextManager[Any]:
     return mock.patch.object(PopRecovery, "give_back", PopRecovery.release)
 
 
-@bug("redis-hasty-recovery", "a new leader returns the popped elements of running nodes too", **KEPT_POPS)
+@bug("redis-hasty-recovery", "a new leader returns the popped elements of running nodes too", Feature.POP_RECOVERY)
 def _() -> AbstractContextManager[Any]:
     recover = PopRecovery._recover_gone_holders
 
@@ -554,7 +561,116 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(PopRecovery, "_recover_gone_holders", recover_all)
 
 
-STARTS = 5
+# -- reverted fixes of release 0.4; those in compiled code are reverted at the nearest Python function ----------------
+
+CALM = {"faults": (("drifting clocks", 1),), "changes": (), "workers": 0, "watchers": 0, "clients": 1}
+
+
+@bug(
+    "lease-ignores-grants", "a leader derives its lease from its own election timeout",
+    Feature.MIXED_SETTINGS | Feature.LONG_FAULTS, faults=(("cut off leader", 3), ("crash", 1)),
+    changes=(("transfer", 1),), clock_rates=(0.99, 1.01), clients=5, think_us=30 * MS, workers=0, watchers=0,
+)  # fmt: skip
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(LeaderLease, "granted", return_value=None)
+
+
+@bug("ready-while-behind", "a node is ready although it is still catching up")
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(ReadinessTracker, "_reached_index", return_value=1 << 60)
+
+
+@bug(
+    "keep-alive-expires-fields", "a keep-alive lets fields expire under a long request",
+    Feature.LONG_REQUESTS | Feature.KEEP_ALIVES | Feature.FIELD_TTLS, **CALM,
+)  # fmt: skip
+def _() -> AbstractContextManager[Any]:
+    def settle_time(self: StateMachine, kind: int, body: bytes) -> bytes:
+        """Let a time entry expire a key if none is due. That changes only the time by which fields expire."""
+        is_due = (self.table.leases.earliest_ms or 1 << 64) <= int.from_bytes(body[:8], "little")
+        return body[:8] + b"\1" + body[9:] if kind == Kind.ENTRY_TIME and body[8:] and not is_due else body
+
+    return _misapply(settle_time)
+
+
+@bug(
+    "clock-step-expires-fields", "the time catches up with the wall clocks although fields have a TTL",
+    Feature.CLOCK_STEPS | Feature.FIELD_TTLS, **CALM | {"faults": (("clock step", 1),)},
+)  # fmt: skip
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(Deadlines, "earliest_ms", property(lambda self: self._table.leases.earliest_ms))
+
+
+@bug("flush-keeps-caches", "a flush invalidates nothing", Feature.TRACKING | Feature.FLUSHES, **CALM)
+def _() -> AbstractContextManager[Any]:
+    def skip_flush(self: Invalidations, footprint: Footprint) -> tuple[Footprint]:
+        if footprint.has_flushed:
+            footprint.has_flushed = False
+            self.readers.clear()
+        return (footprint,)
+
+    return _before(Invalidations, "begin_request", skip_flush)
+
+
+def _before(owner: type, name: str, change: Callable[..., tuple[Any, ...]]) -> AbstractContextManager[Any]:
+    """Call a method with the arguments that `change` makes of its own."""
+    method = getattr(owner, name)
+    return mock.patch.object(owner, name, lambda self, *arguments: method(self, *change(self, *arguments)))
+
+
+@bug("groups-keep-caches", "changes of consumer groups invalidate nothing", Feature.TRACKING | Feature.STREAMS, **CALM)
+def _() -> AbstractContextManager[Any]:
+    return _before(Invalidations, "invalidate", lambda _, keys, writer: ([k for k in keys if k[1][:1] != b"x"], writer))
+
+
+@bug("undeclared-keys-untracked", "only declared keys are tracked", Feature.TRACKING | Feature.SCRIPTS, **CALM)
+def _() -> AbstractContextManager[Any]:
+    return _before(Footprint, "add_read", lambda _, db, key: (db, key.removeprefix(b"u")))
+
+
+@bug("needless-invalidation", "a change that a read has seen invalidates it", Feature.TRACKING, **CALM)
+def _() -> AbstractContextManager[Any]:
+    return _before(ChangeFeed, "add_unlogged", lambda _, revision, footprint: (max(0, revision - 1), footprint))
+
+
+@bug("invalidation-leaks-names", "a user learns of unreadable keys", Feature.TRACKING | Feature.PERMISSIONS, **CALM)
+def _() -> AbstractContextManager[Any]:
+    return _before(Tracker, "invalidate", lambda _, db, key: (DB, key))
+
+
+@bug("sentinels-name-themselves", "each sentinel names its own node as the master", Feature.SENTINELS, **CALM)
+def _() -> AbstractContextManager[Any]:
+    def name_itself(self: MasterTracker, update: Any = MasterTracker.update) -> master.Topology:
+        topology = update(self)
+        own = topology.nodes.get(topology.status.node_id)
+        return topology._replace(master=own and master._appoint(own, None, topology.status.term))
+
+    return mock.patch.object(MasterTracker, "update", name_itself)
+
+
+@bug("early-broadcast", "a reply follows its invalidation", Feature.TRACKING | Feature.LONG_REQUESTS, **CALM)
+def _() -> AbstractContextManager[Any]:
+    flags = property(lambda self: ClientFlag.TRACKED | ClientFlag.TRACKS_READS * (not self.prefixes))
+    return mock.patch.object(Tracker, "flags", flags)
+
+
+@bug(
+    "one-chunk-per-timeout", "a node ignores its source's smaller snapshot chunks", Feature.MIXED_SETTINGS,
+    snapshot_chunk_bytes=100, snapshot_log_bytes=1, checkpoint_log_bytes=1000, workers=80,
+)  # fmt: skip
+def _() -> AbstractContextManager[Any]:
+    def write_chunk(self: SnapshotFetcher, chunk: Any, write: Any = SnapshotFetcher._write_chunk) -> None:
+        with mock.patch.multiple(self, _chunk_bytes=self._chunk_bytes, _restart_requests=lambda: None):
+            write(self, chunk)
+
+    return mock.patch.object(SnapshotFetcher, "_write_chunk", write_chunk)
+
+
+@bug("reply-on-is-silent", "CLIENT REPLY ON after SKIP gets no reply", Feature.KEY_TTLS, **CALM)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch("fastkv.api.redis.dispatch._silence", return_value=NO_REPLY)
+
+
 LIMIT = 200
 
 
@@ -563,31 +679,20 @@ def seeds_until_caught(
 ) -> tuple[int, str] | None:
     """Return the number of seeds from `first` that catch the bug, and the violation; None if `limit` seeds do not.
 
-    With `hunted`, apply the bug's plan overrides to each seed's plan.
+    Seeds without the bug's features are counted, but skipped. With `hunted`, each seed has exactly those features,
+    and the bug's plan overrides.
     """
-    if name.startswith("redis-"):
-        first = first % FIRST_REDIS_SEED + FIRST_REDIS_SEED
-    with BUGS[name].switch():
+    _, switch, features, hunt = BUGS[name]
+    with switch():
         for seed in range(first, first + limit):
-            plan = replace(draw(seed), **BUGS[name].hunt) if hunted else None
+            plan = replace(draw(seed, features), **hunt) if hunted else draw(seed)
             try:
-                World(seed, nodes=nodes, plan=plan).run(operations=operations)
+                if features in plan.features:
+                    World(seed, nodes=nodes, plan=plan).run(operations=operations)
             except Violation as violation:
-                return seed - first + 1, str(violation)
-    return None
-
-
-def seeds_of_all_starts(name: str) -> list[int | None]:
-    """Return the number of seeds needed from each of several first seeds."""
-    found = [seeds_until_caught(name, first=1000 * start) for start in range(1, STARTS + 1)]
-    return [None if caught is None else caught[0] for caught in found]
-
-
-def table(taken: dict[str, list[int | None]]) -> str:
-    """Format the results as the table of `docs/testing.md`."""
-    lines = ["| switch | the bug | seeds until caught: median (each start) |", "|---|---|---|"]
-    for name, seeds in taken.items():
-        median = statistics.median(LIMIT + 1 if count is None else count for count in seeds)
-        each = ", ".join(f"> {LIMIT}" if count is None else str(count) for count in seeds)
-        lines.append(f"| `{name}` | {BUGS[name].what} | {median:g} ({each}) |")
-    return "\n".join(lines)
+                caught = seed - first + 1, str(violation)
+                break
+        else:
+            return None
+    World(seed, nodes=nodes, plan=plan).run(operations=operations)      # otherwise the bug was not the cause
+    return caught

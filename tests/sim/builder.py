@@ -8,16 +8,22 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from fastkv.api.redis.server import RedisServer
+from fastkv.config import NodeConfig
+from fastkv.config.settings import Limits
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.raft_log_types import HardState, Segment
+from fastkv.service.node_service import NodeService
+from fastkv.service.status_reports import StatusSources
 from fastkv.version import PROTOCOL_VERSION
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore
 from tests.sim.oracle import Oracle
+from tests.sim.plan import Feature
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -82,7 +88,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         first_view_id=rng.getrandbits(64),
         history_bytes=plan.history_bytes,
         cache_bytes=machine.disk_number % 2 << 15,      # no cache, or a few slabs that soon fill up
-        slice_work=(1 << 25, 20_000, 1 << 25)[disk % 3],
+        slice_work=20_000 if Feature.LONG_REQUESTS in plan.features or disk % 3 == 1 else 1 << 25,
     )
     if disk % 4 == 2:
         state.table.max_prev_bytes = 1      # the history omits all previous values of an entry but the first
@@ -90,6 +96,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
     log = ObservedLog(machine.disk, machine.node_id, world.oracle, keep_above=state.applied_index)
     recovered = log.recovered
     election_ticks = plan.ticks(rng.choice(plan.timeout_factors) if plan.timeout_factors else 1)
+    chunk_bytes = plan.snapshot_chunk_bytes * election_ticks // plan.election_ticks
     raft = Raft(
         RaftParameters(
             node_id=machine.node_id,
@@ -124,8 +131,8 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
             waiting_limit_bytes=plan.waiting_limit_bytes,
             log_memory_bytes=plan.log_memory_bytes,
             snapshot_log_bytes=plan.snapshot_log_bytes,
-            snapshot_chunk_bytes=plan.snapshot_chunk_bytes,
-            snapshot_window_bytes=2 * plan.snapshot_chunk_bytes,
+            snapshot_chunk_bytes=chunk_bytes,
+            snapshot_window_bytes=2 * chunk_bytes,
             snapshot_timeout_ticks=plan.ticks(1),
             member_update_ticks=5,
             loaded_ticks=2,
@@ -152,8 +159,21 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         on_members=process.links.reach,
         on_removed=on_removed,
         on_bootstrap_rejected=machine.reject_bootstrap,
+        report=lambda: process.redis.report() if Feature.SENTINELS in plan.features else {},
         value_limit_bytes=1 << 20,
         open_limit_bytes=1 << 16,
     )
     node.raft.is_contended = disk % 3 > 0
     return NodeParts(store, state, log, raft, node)
+
+
+def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
+    """Build the layers above a node. Call it on the process's event loop."""
+    plan = process.world.plan
+    limits = Limits(request_timeout_ms=4 * plan.patience * plan.election_us // MS, memory_bytes=1 << 30)
+    config = NodeConfig(process.node_id, limits=limits)
+    service = NodeService(config, process.node, StatusSources(), process.links)
+    server = RedisServer(config, process.node, service)
+    if Feature.SENTINELS in plan.features:
+        server.failover.start()
+    return service, server

@@ -165,6 +165,12 @@ class Faults:
         machine.wall_ahead_ms = self._rng.choice([-1, 1 if now >= self._reported_ahead_until else -1]) * HOUR_MS
         self._note(f"{machine.node_id}'s wall clock is {machine.wall_ahead_ms} ms ahead")
 
+    def _clock_step(self) -> None:
+        """Step all wall clocks together, as when their time server is corrected."""
+        step_ms = self._rng.choice([-1000, 300, 3000])
+        self.world.wall_step_ms += step_ms
+        self._note(f"all wall clocks step by {step_ms} ms")
+
     # -- the network ---------------------------------------------------------------------------------------------------
 
     def _break(self, links: list[Link], text: str) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from fastkv.chaos.linearizability import Verdict, check
 from fastkv.raft import LEADER
 from tests.reference.state_machine import State
 from tests.sim.clients import locate
+from tests.sim.connection import Connection
+from tests.sim.events import MS
 from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
@@ -45,12 +47,25 @@ def check_states(world: World, model: State) -> None:
     wanted = model.stored_records()
     for process in members(world):
         state = process.state
-        with state.open_view() as view:
+        with state.scanner.open_view() as view:
             found = list(view.items())
         if found != wanted or state.revision != model.revision or state.key_count != len(wanted):
             raise Violation(f"{process.node_id} has another state than the log makes: {found}, not {wanted}")
         if state.table.keys_by_db != model.key_counts():
             raise Violation(f"{process.node_id} counts {state.table.keys_by_db} keys, not {model.key_counts()}")
+
+
+def check_sentinels(world: World) -> None:
+    """Check that all members come to name the same member as the master."""
+    for _ in range(50):
+        named: list[Any] = []
+        for process in members(world):
+            Connection(process, named.append).send(["SENTINEL GET-MASTER-ADDR-BY-NAME fastkv"])
+        world.events.run(world.events.now + 100 * MS)
+        world.settle()
+        if any(named == [each.machine.address.split(":")] * len(members(world)) for each in members(world)):
+            return
+    raise Violation(f"the sentinels name the masters {named}")
 
 
 def check_stale_reads(world: World) -> None:

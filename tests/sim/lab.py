@@ -29,7 +29,7 @@ from tests.sim.events import MS
 from tests.sim.final_checks import check_history, check_stale_reads, check_states, converged, replayed
 from tests.sim.machine import Machine
 from tests.sim.network import RELIABLE, Conditions, Network
-from tests.sim.plan import draw
+from tests.sim.plan import NO_FEATURES, draw
 from tests.sim.process import Process
 from tests.sim.world import World
 
@@ -115,7 +115,7 @@ class Lab(World):
     """Starts all nodes immediately. `tuning` overrides fields of the seed's plan."""
 
     def __init__(self, seed: int, *, nodes: int = 3, **tuning: Any) -> None:
-        super().__init__(seed, nodes=nodes, plan=replace(draw(seed), **tuning))
+        super().__init__(seed, nodes=nodes, plan=replace(draw(seed, NO_FEATURES), **tuning))
         self.network: CountingNetwork = CountingNetwork(
             self.events, wire_us=self.plan.wire_us, detours=self.plan.detours
         )

@@ -114,7 +114,7 @@ class Links:
     def send(self, node_id: str, frame: bytes) -> bool:
         """Send a frame. Return False if there is no link."""
         line = self._up.get(node_id)
-        if line is None:
+        if line is None or not self._process.alive:
             return False
         world, process = self._world, self._process
         world.trace.append((world.events.now, process.node_id, node_id, frame))
@@ -126,6 +126,10 @@ class Links:
     def is_responsive(self, node_id: str) -> bool:
         """Return whether there is a link. Pings are not simulated."""
         return node_id in self._up
+
+    def linked_with(self, version: int) -> list[str]:
+        """Return the peers that have a link. All support the newest version."""
+        return list(self._up)
 
     @property
     def reached(self) -> dict[str, str]:

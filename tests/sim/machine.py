@@ -75,7 +75,7 @@ class Machine:
 
     def wall_ms(self) -> int:
         """Read this machine's wall clock."""
-        return BEGIN_MS + self.world.events.now // MS + self.wall_ahead_ms
+        return BEGIN_MS + self.world.events.now // MS + self.world.wall_step_ms + self.wall_ahead_ms
 
     def set_wall_clock(self) -> None:
         """Correct the wall clock, with an error like that of NTP."""

@@ -207,6 +207,14 @@ class Operator:
             step_us = self.world.plan.iteration_us + self.world.plan.wire_us
             self.world.events.after(self._rng.randint(0, 4 * step_us), self.world.faults.cut_off, leader)
 
+    def _defragment(self) -> None:
+        """Copy a store, and replace it after a while in which checkpoints, snapshots and crashes can intervene."""
+        if running := self._running():
+            process = self._rng.choice(running)
+            process.later(0, process.store.begin_copy)
+            for _ in range(3):
+                process.later(self._rng.randint(1, 3 * self.world.plan.election_us), process.store.finish_copy)
+
     def _clean_stop(self) -> None:
         running = self._running()
         if running:

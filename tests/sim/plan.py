@@ -1,4 +1,4 @@
-"""The plan that a seed draws before a run: the cluster's settings, the client workload and the kinds of faults.
+"""The plan that a seed draws before a run: the features, the cluster's settings, the workload and the kinds of faults.
 
 Seeds differ in kind, not only in detail: one has fast disks, reordering links and 160 clients; the next has one entry
 per message, widely drifting clocks and only crashes. Omitting a fault allows long sequences of the others, so drawing a
@@ -12,12 +12,38 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, replace
+from enum import Flag, auto
 from typing import Any
 
 from tests.sim.events import MS
 
-FIRST_REDIS_SEED = 1_000_000
-"""From this seed on, Redis clients replace most of the others."""
+
+class Feature(Flag):
+    """What a seed switches on, besides the settings, clients and faults of `Plan`."""
+
+    QUEUES = auto()
+    POP_RECOVERY = auto()
+    KEEP_ALIVES = auto()
+    LONG_REQUESTS = auto()
+    DEFRAGMENTATION = auto()
+    CLOCK_STEPS = auto()
+    MIXED_SETTINGS = auto()
+    LONG_FAULTS = auto()
+    # These are used by `applications`.
+    KEY_TTLS = auto()
+    FIELD_TTLS = auto()
+    STREAMS = auto()
+    SCRIPTS = auto()
+    FUNCTIONS = auto()
+    TRACKING = auto()
+    FLUSHES = auto()
+    EVICTION = auto()
+    CLIENT_PAUSES = auto()
+    PERMISSIONS = auto()
+    SENTINELS = auto()
+
+
+NO_FEATURES = Feature(0)
 
 FAULTS = {
     "crash": 5,
@@ -42,7 +68,7 @@ FAULTS = {
 }
 """The weight of each fault in the plans that include it."""
 
-PROMPT = {"crash", "crash leader", "wrong wall clock"}
+PROMPT = {"crash", "crash leader", "wrong wall clock", "clock step"}
 """The faults that do not delay messages."""
 
 STALE_STATUSES = "stale statuses"
@@ -63,9 +89,6 @@ LONG_PAUSES: dict[str, Any] = {
 }
 """Turns a drawn plan into one that exposes errors of the cluster's time: good clocks, long pauses, few requests."""
 
-KEPT_POPS: dict[str, Any] = {"pop_recovery": True, "redis_clients": 8, "clients": 2, "workers": 0, "watchers": 0}
-"""Turns the plan of a Redis seed into one with `server.redis_pop_recovery`."""
-
 LONG_PARTITIONS: dict[str, Any] = {
     "faults": (("split", 2), ("cut off leader", 1), ("pause", 1), ("crash", 1)),
     "changes": (),
@@ -76,22 +99,6 @@ LONG_PARTITIONS: dict[str, Any] = {
     "think_us": 100 * MS,
 }
 """Faults that last until the leader takes a running node for dead."""
-
-MIXED_TIMEOUTS: dict[str, Any] = {
-    "timeout_factors": (1, 1, 8),
-    "faults": (("cut off leader", 3), ("crash", 2)),
-    "changes": (("transfer", 1),),
-    "change_us": (50 * MS, 200 * MS),
-    "fault_us": (200 * MS, 600 * MS),
-    "lasting_us": 600 * MS,
-    "operations": (("lease", 10), ("put", 2)),
-    "think_us": 30 * MS,
-    "clients": 20,
-    "keys": 3,
-    "workers": 0,
-    "watchers": 0,
-}
-"""Lease reads while nodes restart with other election timeouts. Transfers let those with a long one lead."""
 
 CHANGES = {
     "add": 4,
@@ -159,11 +166,11 @@ class Plan:
     """Whether clients, workers and watchers use several databases and long keys."""
     busy_signals: bool
     """Whether a paused process sends BUSY, like one whose event loop is stalled."""
+    features: Feature = NO_FEATURES
+    applications: int = 0
     redis_clients: int = 0
     blocking_share: float = 0.4
     """The share of the Redis clients' requests that may block."""
-    pop_recovery: bool = False
-    """Whether the Redis clients are those of `kept_pops`."""
     shared_share: float = 0
     """The share of Redis requests on the workers' keys."""
     watching_share: float = 0.3
@@ -191,6 +198,11 @@ class Plan:
         return {name for name, _ in self.faults} <= PROMPT
 
     @property
+    def has_wrong_wall_clocks(self) -> bool:
+        """Whether the wall clocks may misjudge a downtime."""
+        return bool({"wrong wall clock", "clock step"} & dict(self.faults).keys())
+
+    @property
     def keeps_time(self) -> bool:
         """Whether a change of leaders may cost the cluster's time no more than `late_us`."""
         return self.prompt or (set(dict(self.faults)) == {STALE_STATUSES} and not self.changes)
@@ -209,28 +221,44 @@ class Plan:
         """Scale the byte limits with the requests. Otherwise retries of long keys overload a cluster forever."""
         limits = "max_append_bytes", "max_inflight_bytes", "max_uncommitted_bytes", "waiting_limit_bytes"
         scaled: dict[str, Any] = {name: 20 * getattr(self, name) for name in limits}
-        return replace(self, **scaled) if self.extended_keys or self.redis_clients else self
+        return replace(self, **scaled) if self.extended_keys or self.redis_clients or self.applications else self
 
     def ticks(self, elections: float) -> int:
         """Convert a duration from election timeouts to ticks."""
         return round(self.election_ticks * elections)
 
 
-def draw(seed: int) -> Plan:
-    """Return the plan of a seed. It has its own random generator, so that skipping a fault does not change it."""
+def draw(seed: int, features: Feature | None = None) -> Plan:
+    """Return the plan of a seed, with its own features or the given ones. Skipping a fault does not change it."""
     rng = random.Random(f"plan {seed}")
-    plan = _draw_without_redis(rng)
-    if seed < FIRST_REDIS_SEED:
-        return plan
-    return replace(
-        plan, clients=rng.choice([5, 20]), workers=plan.workers // 10, watchers=plan.watchers // 5,
-        redis_clients=rng.choice([8, 30]), command_slice_bytes=rng.choice([100, 3000, 4 << 20]),
-        snapshot_chunk_bytes=20 * plan.snapshot_chunk_bytes, patience=rng.choice([1, 1, 1, 3]),
-        shared_share=rng.choice([0, 0.05, 0.3]),
-    )  # fmt: skip
+    plan = _draw_settings(rng)
+    if features is None:
+        share = rng.choice([0.03, 0.3, 0.5, 0.8])
+        features = Feature(sum(each.value for each in Feature if rng.random() < share))
+        if rng.random() < 0.7:      # it needs real stores, which are slow
+            features &= ~Feature.DEFRAGMENTATION
+    plan = replace(plan, features=features, applications=8 * (features.value >= Feature.KEY_TTLS.value))
+    if features & (Feature.QUEUES | Feature.POP_RECOVERY):
+        count = 8 if Feature.POP_RECOVERY in features else rng.choice([8, 30])
+        plan = replace(plan, redis_clients=4 if plan.applications else count, shared_share=rng.choice([0, 0.05, 0.3]))
+    if plan.applications or plan.redis_clients:
+        plan = replace(
+            plan, clients=rng.choice([3, 10]), workers=plan.workers // 10, watchers=plan.watchers // 5,
+            command_slice_bytes=rng.choice([100, 3000, 4 << 20]), snapshot_chunk_bytes=20 * plan.snapshot_chunk_bytes,
+            patience=rng.choice([1, 1, 1, 3]),
+        )  # fmt: skip
+    if Feature.DEFRAGMENTATION in features:     # the smallest file has some ten pages
+        plan = replace(plan, changes=(*plan.changes, ("defragment", 20)), snapshot_chunk_bytes=100_000)
+    if Feature.CLOCK_STEPS in features:
+        plan = replace(plan, faults=(*plan.faults, ("clock step", 8)))
+    if Feature.MIXED_SETTINGS in features:
+        plan = replace(plan, timeout_factors=(1, 1, 4))
+    if Feature.LONG_FAULTS in features:
+        plan = replace(plan, fault_us=(plan.election_us, 6 * plan.fault_us[1]), lasting_us=6 * plan.lasting_us)
+    return plan
 
 
-def _draw_without_redis(rng: random.Random) -> Plan:
+def _draw_settings(rng: random.Random) -> Plan:
     tick_us = 10 * MS
     election_ticks, heartbeat_ticks = rng.choice([(4, 1), (5, 1), (6, 1), (6, 2), (8, 2), (10, 3)])
     election_us = tick_us * election_ticks

@@ -6,6 +6,7 @@ passes and frames and requests queue up. When it resumes, it handles them in a b
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -17,11 +18,12 @@ from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.busy_signal import BUSY_FRAME
 from fastkv.server.ticker import Ticker
-from tests.sim.builder import build_node
+from tests.sim.builder import build_node, build_redis_server
 from tests.sim.clients import Deliver
 from tests.sim.durability import check_commit
 from tests.sim.events import MS
 from tests.sim.links import Links
+from tests.sim.loop import Loop
 from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
@@ -30,36 +32,6 @@ if TYPE_CHECKING:
 
 class DiskFailed(OSError):
     """The simulated disk has failed. The process must exit without sending anything more."""
-
-
-class Clock:
-    """The part of an event loop that the server's `Ticker` needs. Timers fire slightly late."""
-
-    def __init__(self, process: Process) -> None:
-        self._process = process
-
-    def time(self) -> float:
-        return self._process.machine.now_ns() / 1e9
-
-    def call_later(self, delay: float, callback: Callable[[], None]) -> Timer:
-        timer = Timer(callback)
-        late = int(self._process.world.events.rng.random() * 200)
-        self._process.later(max(1, int(delay * 1e6 / self._process.machine.clock_rate)) + late, timer.ring)
-        return timer
-
-
-class Timer:
-    """Fires once, unless it is cancelled."""
-
-    def __init__(self, callback: Callable[[], None]) -> None:
-        self._callback: Callable[[], None] | None = callback
-
-    def cancel(self) -> None:
-        self._callback = None
-
-    def ring(self) -> None:
-        if self._callback is not None:
-            self._callback()
 
 
 class Process:
@@ -77,9 +49,9 @@ class Process:
         self._iteration_pending = False
         self._syncing = False
         self._finishing = self._working = False
-        self.links = Links(self)
+        self.links, self.loop = Links(self), Loop(self)
         self.ticker = Ticker(
-            Clock(self), self.world.plan.tick_us / 1e6, self._tick, max_catch_up=self.world.plan.heartbeat_ticks,
+            self.loop, self.world.plan.tick_us / 1e6, self._tick, max_catch_up=self.world.plan.heartbeat_ticks,
             idle_ticks=lambda: self.node.idle.sleep_ticks(),
         )  # fmt: skip
         parts = build_node(self, on_removed=self._removed)
@@ -90,6 +62,7 @@ class Process:
         self._committed = self.raft.commit_index
         self._applied = -1
         self._knows_time = False
+        self._missed_term, self._missed_index = max(self.world.oracle.leaders, default=0), self.world.oracle.committed
         self.sink = CallbackSink(self.node.outbox, _raise)
 
     def start(self) -> None:
@@ -98,20 +71,28 @@ class Process:
         members = self.raft.membership.members
         self.links.reach({member.node_id: (member.raft,) for member in members if member.node_id != self.node_id})
         self.ticker.start()
+        if self.world.plan.applications:
+            self._dispatch(self._start_redis_server)
+
+    def _start_redis_server(self) -> None:
+        self.service, self.redis = build_redis_server(self)
+        self.world.cleanups.callback(self.loop.close)
+        self.world.cleanups.callback(setattr, self, "alive", False)
 
     # -- inputs --------------------------------------------------------------------------------------------------------
 
     def receive(self, sender: str, frame: bytes) -> None:
         """Handle a frame from a peer."""
-        if self.paused:
-            self._missed.append((self.receive, (sender, frame)))
-            return
-        try:
-            for opcode, _, code, request_id, body in self._reader.feed(frame):
+        self._dispatch(self._receive, sender, frame)
+
+    def _receive(self, sender: str, frame: bytes) -> None:
+        for opcode, _, code, request_id, body in self._reader.feed(frame):
+            if opcode == Opcode.PEER_REQUEST:
+                self.service.peers.receive_request(sender, code, request_id, body)
+            elif opcode == Opcode.PEER_REPLY:
+                self.service.peers.receive_reply(sender, code, request_id, body)
+            else:
                 self.node.peer_frame(sender, opcode, code, request_id, body)
-        except DiskFailed:      # in a tick that the node has slept through
-            self.world.exit_process(self.machine, "its disk failed")
-        self._note_proposals()
 
     def lost(self, peer: str) -> None:
         """Report that the link to a peer broke."""
@@ -216,10 +197,15 @@ class Process:
             return
         if not self.state.is_pinned:
             self.world.oracle.executing_since[self.node_id] = self.world.events.now
+        if needs_loop := self.world.plan.applications:      # switching is slow
+            asyncio._set_running_loop(self.loop)
         try:
             action(*arguments)
         except DiskFailed:
             self.world.exit_process(self.machine, "its disk failed")
+        finally:
+            if needs_loop:
+                asyncio._set_running_loop(None)
         self._note_proposals()
 
     def wake(self) -> None:
@@ -293,12 +279,22 @@ class Process:
             oracle.on_commit(index, raft.term)
             if raft.role == LEADER:
                 check_commit(self, index)
+                self._check_leases()
         if raft.applied_index != self._applied:
             self._applied = raft.applied_index
             oracle.check_state_hash(self.node_id, self._applied, self.state.state_hash)
         self._note_wall_clock_init()
+        has_missed = raft.applied_index < self._missed_index and raft.term >= self._missed_term
+        if has_missed and self.node._readiness.check().is_caught_up:
+            raise Violation(f"{self.node_id} is ready without entry {self._missed_index}, which precedes its start")
         if self.node.alarm:
             raise Violation(f"{self.node_id} raises an alarm: {self.node.alarm}")
+
+    def _check_leases(self) -> None:
+        """Check that no earlier leader would serve a lease read, which would miss what this one has committed."""
+        for other in self.world.machines.values():
+            if 0 < other.term < self.raft.term and other.process.raft.has_leader_lease(other.now_ns()):
+                raise Violation(f"{other.node_id} still has a lease, and {self.node_id} commits in a later term")
 
     def _note_proposals(self) -> None:
         """Report the proposals that wait for the next iteration; the log store reports the others."""

@@ -6,6 +6,7 @@ while the simulation waits, so that a run stays deterministic.
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -31,6 +32,7 @@ class RealStores:
     directory: Path
     engine: Engine
     installed: int = 0
+    defragmented: int = 0
     opened: dict[int, RealStore] = field(default_factory=dict)
 
     def path_of(self, disk: int) -> Path:
@@ -40,12 +42,13 @@ class RealStores:
         return Engine(self.engine.postgres and replace(self.engine.postgres, schema=f"disk_{disk}"))
 
     def pending_install(self, disk: int) -> tuple[int, int] | None:
+        """Close the store of the disk's previous process, and look for an interrupted installation."""
+        if disk in self.opened:
+            self.opened.pop(disk).close()
         return pending_install(self.path_of(disk), NO_LIMIT)
 
     def open(self, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> RealStore:
-        """Open a disk's store for a new process, closing that of the previous process."""
-        if disk in self.opened:
-            self.opened.pop(disk).close()
+        """Open a disk's store for a new process."""
         self.opened[disk] = RealStore(self, node_id, disk, is_cold)
         return self.opened[disk]
 
@@ -116,6 +119,18 @@ class RealStore:
     def install(self) -> StoreMeta:
         self._stores.installed += 1
         return self._store.install()
+
+    def begin_copy(self) -> None:
+        """Make a compact copy, which then follows the checkpoints."""
+        if self._store._copy is None:
+            copy = self._store.start_copy()
+            while not copy.is_verified:
+                assert copy.failure is None, copy.failure
+                time.sleep(0.001)
+
+    def finish_copy(self) -> None:
+        """Replace the file with its copy, unless it is in use."""
+        self._stores.defragmented += self._store.replace_with_copy()
 
     # -- checkpoints ---------------------------------------------------------------------------------------------------
 

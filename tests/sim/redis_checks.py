@@ -303,8 +303,10 @@ def empty_lists(world: World) -> None:
 
 def check_nothing_left(world: World, model: State, *, allowed: set[bytes]) -> None:
     """Check that no page outlives its list, and that no node holds memory for a request."""
-    if leaked := sorted(set(model.private) - {PRIVATE + b"n"} - allowed):
-        raise Violation(f"{len(leaked)} private records are left without any list, such as {leaked[0]!r}")
+    in_use = [b"p" + record.value[1:9][::-1] for _, _, record in model.all_records() if record.key_type]
+    kept = tuple(PRIVATE + start for start in (b"n", b"q", b"c", b"f", b"l", *in_use))       # see pages.pxd
+    if leaked := sorted(key for key in set(model.private) - allowed if not key.startswith(kept)):
+        raise Violation(f"{len(leaked)} private records are left without any collection, such as {leaked[0]!r}")
     for process in members(world):
         path = process.node.commands
         leader = path._leader

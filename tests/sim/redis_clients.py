@@ -222,7 +222,8 @@ class RedisClient:
         path, first = process.node.commands, requests[0]
         self.requests += requests
         open_batch = path.ingress.open_reads if first.is_read else path.ingress.open_writes
-        batch = CommandBatch() if first.may_block else open_batch()
+        is_alone = self._world.applications and not first.is_read      # `Batches` does not know their requests
+        batch = CommandBatch() if first.may_block or is_alone else open_batch()
         if batch is None:
             for request in requests:
                 self._on_reply(request, path.ingress.refusal(not first.is_read), 0, 0, b"")
@@ -237,6 +238,8 @@ class RedisClient:
         self._world.batches.requests.setdefault(batch, []).extend(requests)
         if first.may_block:
             self._blocking = path.block(batch, round(1000 * float(first.commands[0][-1])))
+        elif is_alone:
+            path.submit(batch)
 
     def _commands_for(self, process: Process, request: RedisRequest) -> list[Command]:
         return request.commands

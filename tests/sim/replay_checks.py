@@ -15,6 +15,7 @@ from fastkv._core.codes import FrameFlag, Kind, ScanFlag, Status
 from fastkv._core.log.command import decode_command
 from fastkv._core.log.entry import Entry
 from fastkv.wire.transactions import TTL_FLAG
+from tests.reference.effects import PRIVATE
 from tests.reference.entry import KEYLESS
 from tests.reference.sessions import Result
 from tests.reference.state_machine import Event, State
@@ -65,7 +66,9 @@ def time_of(entry: Entry) -> int:
 
 
 def has_deadlines(model: State) -> bool:
-    """Return whether a lease or a key with a TTL exists."""
+    """Return whether a lease, or a key or a field with a TTL exists."""
+    if any(key.startswith(PRIVATE + b"x") for key in model.private):
+        return True
     return bool(model.leases) or any(record.lease >= TTL_FLAG for _, _, record in model.all_records())
 
 
@@ -172,13 +175,15 @@ def check_time(world: World) -> None:
     slowest *= slowest / fastest        # the rate at which followers count
     late_ms = plan.late_us / MS
     # A wrong wall clock plus a node that was down while the lag grew are two wrong guesses: only the hour is excluded.
-    wall_error_ms = HOUR_MS / 2 if "wrong wall clock" in dict(plan.faults) else 0
-    least_ahead, most_behind, walls, term, changes = None, None, 0, 0, 0
-    for index, (entry_term, entry) in enumerate(oracle.applied, 1):
-        changes, term = changes + (entry_term != term), entry_term
-        if not time_of(entry):
-            continue
-        time_ms, true_us = time_of(entry), oracle.proposed_at[index, entry_term]
+    wall_error_ms = HOUR_MS / 2 if plan.has_wrong_wall_clocks else 0
+    least_ahead, most_behind, walls = None, None, 0
+    terms = sorted({term for term, _ in oracle.applied})
+    times = [
+        (terms.index(term) + 1, oracle.proposed_at[index, term], index, time_of(entry))
+        for index, (term, entry) in enumerate(oracle.applied, 1)
+        if time_of(entry)
+    ]
+    for changes, true_us, index, time_ms in sorted(times):      # keep-alives overtake a long request in the log
         true_ms = true_us / MS
         while walls < len(oracle.wall_clock_inits) and oracle.wall_clock_inits[walls] <= true_us:
             walls, most_behind = walls + 1, None

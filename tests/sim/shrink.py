@@ -42,6 +42,9 @@ def run(
         world.run(operations=operations)
     except Violation as violation:
         return world, Failure(world, violation, operations, skipped)
+    except Exception as error:
+        error.add_note(f"in seed {seed}")
+        raise
     return world, None
 
 

@@ -1,4 +1,4 @@
-"""The simulator catches each planted bug within a few seeds; `docs/testing.md` lists how many."""
+"""The simulator catches each planted bug. No test names a seed, because any change can shift what a seed does."""
 
 from __future__ import annotations
 
@@ -7,37 +7,38 @@ from dataclasses import replace
 import pytest
 
 from tests.sim.bugs import BUGS, seeds_until_caught
-from tests.sim.plan import draw
+from tests.sim.plan import NO_FEATURES, draw
 from tests.sim.world import World
 
-pytestmark = pytest.mark.interpreted
+pytestmark = [pytest.mark.integration, pytest.mark.interpreted]
 
-OF_TIME = ("restart-drops-lag", "stale-status-as-current", "lease-ignores-grants")
-OF_REDIS = (
-    "redis-no-gap", "redis-no-resend", "redis-no-recovery", "redis-releases-undelivered", "redis-hasty-recovery",
-    "redis-overlooks-writes", "redis-overlooks-leases", "redis-overlooks-expiry", "redis-overlooks-watched",
-    "redis-old-overlay", "redis-unconfirmed-poll",
-)  # fmt: skip
-RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice", *OF_TIME, *OF_REDIS}
-"""They need several things to come together: they are hunted in plans that are made for them."""
-SCRIPTED = {"redis-old-overlay"}
-"""Too rare even for such a plan. `test_redis.py` brings it about step by step."""
+REVERTED = list(BUGS)[list(BUGS).index("lease-ignores-grants") :]
+SAMPLE = (*REVERTED, "ack-before-sync", "vote-not-synced", "put-ignores-database", "redis-unapplied-log")
+"""Most runs that are made for one of these catch it."""
+SCRIPTED = "redis-old-overlay"
+"""It is too rare for any plan. `test_redis.py` brings it about step by step."""
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("name", [name for name in BUGS if name not in RARE])
-def test_a_bug_is_caught(name: str) -> None:
-    assert seeds_until_caught(name, limit=40) is not None
+@pytest.mark.parametrize("name", SAMPLE)
+def test_a_short_run_catches_a_bug(name: str) -> None:
+    assert seeds_until_caught(name, limit=40, operations=500, nodes=3, hunted=True)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", sorted(RARE - SCRIPTED))
-def test_a_rare_bug_is_caught(name: str) -> None:
-    assert seeds_until_caught(name, limit=150, hunted=True) is not None
+@pytest.mark.parametrize("name", [name for name in BUGS if name not in (*SAMPLE, SCRIPTED)])
+def test_a_long_run_catches_a_bug(name: str) -> None:
+    assert seeds_until_caught(name, limit=150, hunted=True)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", OF_TIME)
+@pytest.mark.parametrize("name", REVERTED)
+def test_ordinary_seeds_find_a_reverted_fix(name: str) -> None:
+    assert seeds_until_caught(name, limit=1000, operations=600, nodes=3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["restart-drops-lag", "stale-status-as-current"])
 def test_the_plans_that_expose_bugs_of_the_time_pass_without_them(name: str) -> None:
     for seed in range(20):
-        World(seed, nodes=3 + seed % 2 * 2, plan=replace(draw(seed), **BUGS[name].hunt)).run(operations=600)
+        plan = replace(draw(seed, NO_FEATURES), **BUGS[name].hunt)
+        World(seed, nodes=3 + seed % 2 * 2, plan=plan).run(operations=600)

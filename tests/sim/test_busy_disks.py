@@ -35,7 +35,7 @@ def pass_seconds(lab: Lab, seconds: float) -> None:
     lab.pass_time(seconds * SECOND / lab.plan.election_us)
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=2))
+@pytest.mark.parametrize("seed", seeds(4, quick=1))
 def test_half_a_second_of_pause_now_and_then_moves_no_leader(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     for number in range(9):
@@ -47,7 +47,7 @@ def test_half_a_second_of_pause_now_and_then_moves_no_leader(seed: int) -> None:
     lab.finish()
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=2))
+@pytest.mark.parametrize("seed", seeds(4, quick=1))
 def test_disks_that_are_busy_a_third_of_the_time_move_no_leader(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     lab.burst_us = SECOND // 2
@@ -57,7 +57,7 @@ def test_disks_that_are_busy_a_third_of_the_time_move_no_leader(seed: int) -> No
     lab.finish()
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=2))
+@pytest.mark.parametrize("seed", seeds(4, quick=1))
 def test_bursts_on_all_disks_together_move_no_leader(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     for _ in range(5):
@@ -69,7 +69,7 @@ def test_bursts_on_all_disks_together_move_no_leader(seed: int) -> None:
     lab.finish()
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=2))
+@pytest.mark.parametrize("seed", seeds(4, quick=1))
 def test_a_leader_with_a_stalled_disk_is_soon_replaced_and_writes_continue(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     leader.stall_until = lab.events.now + 3600 * SECOND

@@ -64,7 +64,6 @@ SERVICES = {
     "SnapshotUnreliableRecoverConcurrentPartition": Service(5, True, True, True, True),
     "SnapshotUnreliableRecoverConcurrentPartitionLinearizable": Service(15, True, True, True, True, keys=7),
 }
-NAMES = [pytest.param(name, marks=pytest.mark.long) if at.clients > 15 else name for name, at in SERVICES.items()]
 
 
 def run(lab: Lab, service: Service) -> None:
@@ -87,8 +86,9 @@ def run(lab: Lab, service: Service) -> None:
     lab.finish()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", SERVICES)
 def test_the_service(name: str, seed: int) -> None:
     service = SERVICES[name]
     tuning = SMALL if service.snapshots else {}

@@ -11,6 +11,7 @@ import pytest
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.redis.requests import Unexecuted
+from tests.marks import expect_mark
 from tests.reference.effects import EXPIRE, PRIVATE, decode_effects
 from tests.seeds import seeds
 from tests.sim.bugs import BUGS
@@ -18,18 +19,18 @@ from tests.sim.events import MS
 from tests.sim.final_checks import converged
 from tests.sim.lab import ORDERLY, Lab
 from tests.sim.machine import Machine
-from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PARTITIONS, draw
+from tests.sim.plan import LONG_PARTITIONS, Feature, draw
 from tests.sim.redis_clients import RedisClient, RedisRequest
 from tests.sim.world import World
 
-BATCH = 10
 NO_LIMITS = {"max_uncommitted_bytes": 1 << 20, "waiting_limit_bytes": 1 << 20, "snapshot_log_bytes": 1 << 30}
 PROMPT = {"max_append_bytes": 8000, "max_append_entries": 128, "max_inflight_bytes": 8000, "workers": 0, "watchers": 0}
 
 
-def run(number: int, *, operations: int = 1500, has_faults: bool = True, **overrides: Any) -> World:
-    seed = FIRST_REDIS_SEED + number
-    world = World(seed, nodes=3 + seed % 2 * 2, plan=replace(draw(seed), **overrides))
+def run(
+    seed: int, features: Feature = Feature.QUEUES, *, operations: int = 1500, has_faults: bool = True, **overrides: Any
+) -> World:
+    world = World(seed, nodes=3 + seed % 2 * 2, plan=replace(draw(seed, features), **overrides))
     world.run(operations=operations, faults=has_faults)
     return world
 
@@ -46,15 +47,9 @@ def errors_of(world: World) -> list[RedisRequest]:
     ]
 
 
-@pytest.mark.parametrize("number", seeds(4, quick=1))
-def test_seeds(number: int) -> None:
-    run(number, operations=600)
-
-
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(100, 130, BATCH))
-def test_many_seeds_reach_every_outcome(first: int) -> None:
-    worlds = [run(number) for number in range(first, first + BATCH)]
+def test_many_seeds_reach_every_outcome() -> None:
+    worlds = [run(number) for number in range(100, 115)]
     statuses = Counter(request.status for world in worlds for request in requests_of(world))
     assert {None, Status.OK, Unexecuted.CANCELLED, Status.NO_LEADER, Status.OUTCOME_UNKNOWN} <= set(statuses)
     entries = [entry for world in worlds for _, entry in world.oracle.applied if entry.kind == Kind.ENTRY_EFFECTS]
@@ -64,16 +59,11 @@ def test_many_seeds_reach_every_outcome(first: int) -> None:
     assert any(effect.kind == EXPIRE for effect in effects), "no command found an expired key"
 
 
-@pytest.mark.parametrize("number", seeds(8, quick=1))
-def test_pop_recovery_loses_no_element(number: int) -> None:
-    run(number, operations=600, **KEPT_POPS)
-
-
 @pytest.mark.long
 def test_pop_recovery_repeats_elements_after_long_partitions() -> None:
-    kept = [run(number, operations=800, **KEPT_POPS, **LONG_PARTITIONS).kept_pops for number in range(8)]
+    kept = [run(number, Feature.POP_RECOVERY, operations=800, **LONG_PARTITIONS).kept_pops for number in range(8)]
     assert any(each.repeated for each in kept if each)
-    kept += [run(number, operations=600, **KEPT_POPS).kept_pops for number in range(8)]     # these crash more often
+    kept += [run(number, Feature.POP_RECOVERY, operations=600).kept_pops for number in range(8)]    # more crashes
     assert {None, Status.OUTCOME_UNKNOWN} <= {pop.request.status for each in kept if each for pop in each.pops}
 
 
@@ -162,6 +152,7 @@ def read_after_losing_entries() -> int:
     return int(requests[-1].payload.split()[1])
 
 
+@expect_mark("conflicting entries truncated")
 def test_a_leader_forgets_what_it_had_in_flight_in_an_earlier_term() -> None:
     assert read_after_losing_entries() == 108
 

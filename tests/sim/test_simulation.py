@@ -2,66 +2,74 @@
 
 from __future__ import annotations
 
+import math
 import os
 import subprocess
 import sys
+import time
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
-from itertools import product
+from functools import partial
+from itertools import combinations, product
 from pathlib import Path
 
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.state.changes.history import Cause
-from tests.seeds import seeds
+from tests.sim.__main__ import arguments, run_seeds
 from tests.sim.clients import DATABASES, SHARED
 from tests.sim.events import MS
-from tests.sim.final_checks import replayed
-from tests.sim.plan import FAULTS, draw
+from tests.sim.final_checks import members, replayed
+from tests.sim.plan import NO_FEATURES, Feature, draw
 from tests.sim.real_store import RealStores
 from tests.sim.world import World
 from tests.storage.postgres.engines import Engine
 
 ROOT = Path(__file__).parents[2]
 
-FIVE_NODES = range(1000, 1200)
-THREE_NODES = range(2000, 2040)
 BATCH = 20
 """Seeds a test: enough tests to see which seeds fail, few enough to read the list."""
 
-def run(seed: int, *, operations: int = 2000, nodes: int = 5) -> World:
-    world = World(seed, nodes=nodes)
+
+def run(seed: int, features: Feature | None = None, *, operations: int = 1000, nodes: int = 5) -> World:
+    world = World(seed, nodes=nodes, plan=draw(seed, features))
     world.run(operations=operations)
     assert world.seen.operations >= operations
     return world
 
 
-@pytest.mark.parametrize("seed", seeds(8, quick=4))
-def test_seeds(seed: int) -> None:
-    run(seed, operations=1000)
+@pytest.mark.parametrize("features", [NO_FEATURES, Feature.QUEUES, ~Feature.POP_RECOVERY, ~NO_FEATURES], ids=len)
+def test_few_features_and_all(features: Feature) -> None:
+    run(len(features), features, operations=600, nodes=3)
+
+
+@pytest.mark.long
+@pytest.mark.sample
+@pytest.mark.parametrize("first", range(0, 240, BATCH))
+def test_seeds(first: int) -> None:
+    for seed in range(first, first + BATCH):
+        run(seed, operations=1000 if first else 400, nodes=3 + seed % 2 * 2)
+
+
+def test_any_three_features_meet_in_those_seeds() -> None:
+    met = {three for seed in range(240) for three in combinations(draw(seed).features, 3)}
+    assert met == set(combinations(Feature, 3))
+
+
+def test_nightly_seeds_derive_from_the_date(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture) -> None:
+    monkeypatch.setattr(time, "gmtime", partial(time.gmtime, 86_400))
+    monkeypatch.setattr(sys, "argv", ["sim", "--seed", "today", "--operations", "10", "--nodes", "3"])
+    assert run_seeds(arguments()) == 0
+    assert capsys.readouterr().out.startswith("seeds 1970010200000 to 1970010200000\n")
 
 
 def test_long_keys_and_databases() -> None:
-    world = World(5, plan=replace(draw(5), extended_keys=True, busy_signals=True, workers=30, watchers=15))
+    world = World(5, plan=replace(draw(5, NO_FEATURES), extended_keys=True, busy_signals=True, workers=30, watchers=15))
     world.run(operations=600)
     written = {(event.db, len(event.key) > len(SHARED)) for event in replayed(world).events}
     assert written == set(product(DATABASES, (False, True)))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("first", FIVE_NODES[::BATCH])
-def test_five_nodes(first: int) -> None:
-    for seed in range(first, first + BATCH):
-        run(seed)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("first", THREE_NODES[::BATCH])
-def test_three_nodes(first: int) -> None:
-    for seed in range(first, first + BATCH):
-        run(seed, nodes=3)
 
 
 @pytest.mark.long
@@ -70,7 +78,7 @@ def test_crashes_that_tear_real_logs(tmp_path: Path) -> None:
     faults = (("crash", 5), ("crash all", 2), ("slow disks", 1), ("weather", 1))
     crashes = 0
     for seed in range(41, 44):
-        plan = replace(draw(seed), faults=faults, fault_us=(10 * MS, 60 * MS))
+        plan = replace(draw(seed, NO_FEATURES), faults=faults, fault_us=(10 * MS, 60 * MS))
         world = World(seed, nodes=5, plan=plan, real_logs=tmp_path)
         world.run(operations=800)
         crashes += sum("crashes" in line for line in world.journal)
@@ -95,7 +103,7 @@ def test_seeds_over_real_stores(engine: Engine, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_faults_really_happen() -> None:
-    worlds = [run(seed, operations=1000) for seed in range(100, 117)]
+    worlds = [run(seed, NO_FEATURES) for seed in range(100, 117)]
     told = "\n".join(line for world in worlds for line in world.journal)
     seen = {name for name, sign in SIGNS.items() if sign in told}
     assert seen == set(SIGNS)
@@ -145,8 +153,14 @@ SIGNS = {
 }
 
 
-def test_every_fault_can_be_drawn() -> None:
-    assert set(SIGNS) <= set(FAULTS)
+@pytest.mark.long
+def test_features_really_happen() -> None:
+    worlds = [run(seed, ~Feature.POP_RECOVERY, nodes=3) for seed in range(6)]
+    calls = [call for world in worlds for each in world.applications for call in each.calls if call.returned < math.inf]
+    for start in ("FCALL", "EVAL ", "EVAL_RO", "HSETEX", "HPEXPIRE", "XPENDING", "FLUSHDB", "CLIENT PAUSE", "EXEC"):
+        assert any(call.text.startswith(start) for call in calls), start
+    assert any(world.real_stores.defragmented for world in worlds)
+    assert any(process.state.table.quotas.evicted_by_db for world in worlds for process in members(world))
 
 
 def test_a_fault_that_is_left_out_leaves_the_others_as_they_are() -> None:

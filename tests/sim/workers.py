@@ -246,3 +246,13 @@ class Worker:
         self._revision = max(self._revision, revision)
 
 
+class LeaseHolder(Worker):
+    """Only keeps a lease alive. Such requests overtake a long one, for which other workers would wait."""
+
+    def _next(self) -> None:
+        if self.stopped:
+            return
+        if self.done and self.done[-1].status == Status.OK:
+            self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.KEEP_ALIVE, self._leases[-1]))
+        else:
+            self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=500))

@@ -6,7 +6,8 @@ A run injects faults under a client workload, then heals everything:
 * once the faults stop, the cluster must converge within a bound to the state that the reference model computes from its
   log;
 * the clients' history must be linearizable, and each stale read must match the state at its applied index;
-* the replies to Redis clients must agree with the log (`redis_checks`), or lose no element (`kept_pops`).
+* the replies to Redis clients must agree with the log (`redis_checks`), or lose no element (`kept_pops`);
+* `applications` must get well-formed replies and keep current caches, and see nothing expire early (`expiry_checks`).
 """
 
 from __future__ import annotations
@@ -14,32 +15,34 @@ from __future__ import annotations
 import gc
 import hashlib
 from collections import deque
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING
+from tempfile import TemporaryDirectory
 
 from fastkv.chaos.operations import Operation
 from fastkv.raft import Member, Membership
-from fastkv.version import PROTOCOL_VERSION
+from tests.sim.applications import Application
 from tests.sim.clients import Client, Observations
 from tests.sim.events import MS, Events
+from tests.sim.expiry_checks import check_expiry
 from tests.sim.faults import Faults
-from tests.sim.final_checks import check_history, check_stale_reads, check_states, converged, members
+from tests.sim.final_checks import check_history, check_sentinels, check_stale_reads, check_states, converged, members
 from tests.sim.kept_pops import KeptPops
+from tests.sim.loop import deterministic
 from tests.sim.machine import Machine
 from tests.sim.network import Network
 from tests.sim.operator import Operator
 from tests.sim.oracle import Oracle, Violation
-from tests.sim.plan import Plan, draw
+from tests.sim.plan import Feature, Plan, draw
 from tests.sim.process import Process
+from tests.sim.real_store import RealStores
 from tests.sim.redis_checks import check_blocked_clients, check_nothing_left, check_redis, empty_lists
 from tests.sim.redis_clients import Batches, RedisClient
 from tests.sim.replay_checks import check_replay, check_time
 from tests.sim.watchers import Watcher
-from tests.sim.workers import Worker
-
-if TYPE_CHECKING:
-    from tests.sim.real_store import RealStores
+from tests.sim.workers import LeaseHolder, Worker
+from tests.storage.postgres.engines import Engine
 
 __all__ = ["Violation", "World"]
 
@@ -72,7 +75,8 @@ class World:
         self._noted: set[str] = set()
         self.trace: deque[tuple[int, str, str, bytes]] = deque(maxlen=TRACED)
         """The last frames: time, sender, receiver, bytes."""
-        self.slow_disk_us = 0
+        self.cleanups = ExitStack()
+        self.slow_disk_us = self.wall_step_ms = 0
         self.burst_us = 0
         """The length of the periods in which disks are busy, which make up a third of the time; 0 for none."""
         self._ports, self._numbers = count(1), count(1)
@@ -92,6 +96,7 @@ class World:
         self.workers: list[Worker] = []
         self.watchers: list[Watcher] = []
         self.redis_clients: list[RedisClient] = []
+        self.applications: list[Application] = []
         self.kept_pops: KeptPops | None = None
         self.batches = Batches()
         self.endpoints = list(self.machines.values())
@@ -106,16 +111,19 @@ class World:
 
     def run(self, *, operations: int = 300, faults: bool = True) -> None:
         """Run until the clients have done `operations`, then heal and check. Raise Violation on failure."""
-        collecting = gc.isenabled()
-        gc.disable()            # a run is short, and keeps nearly everything that it allocates
-        try:
-            self._run(operations, faults)
-        except (AssertionError, ValueError) as error:       # ValueError: for example, a gap in a log
-            key = error.key if isinstance(error, Violation) else ""
-            raise Violation(f"seed {self.seed} at {self.events.now} us: {error}", key=key) from error
-        finally:
-            if collecting:
-                gc.enable()
+        with deterministic(self.seed), self.cleanups:
+            if gc.isenabled():      # a run is short, and keeps nearly everything that it allocates
+                gc.disable()
+                self.cleanups.callback(gc.enable)
+            if Feature.DEFRAGMENTATION in self.plan.features and self.real_stores is None:
+                self.real_stores = RealStores(Path(self.cleanups.enter_context(TemporaryDirectory())), Engine())
+                self.cleanups.callback(self.real_stores.close)
+            try:
+                self._run(operations, faults)
+                self._check()
+            except (AssertionError, ValueError) as error:       # ValueError: for example, a gap in a log
+                key = error.key if isinstance(error, Violation) else ""
+                raise Violation(f"seed {self.seed} at {self.events.now} us: {error}", key=key) from error
 
     def _run(self, operations: int, faults: bool) -> None:
         self.plan = self.plan.sized_for_keys()
@@ -126,16 +134,19 @@ class World:
         ]
         for machine in self.machines.values():
             machine.start()
-        if self.plan.workers or self.plan.extended_keys or self.plan.redis_clients:
-            self._wait_for_protocol_upgrade()
+        while not faults and not all(each.node.time.known for each in members(self)):     # latencies exclude the start
+            self.events.run(self.events.now + self.plan.election_us)
         self.workers = [Worker(n, self.events, self.plan, self.endpoints) for n in range(self.plan.workers)]
         self.watchers = [Watcher(self, self.endpoints) for _ in range(self.plan.watchers)]
-        if self.plan.pop_recovery:
+        self.applications = [Application(n, self) for n in range(self.plan.applications)]
+        if Feature.KEEP_ALIVES in self.plan.features:
+            self.workers += [LeaseHolder(self.plan.workers + n, self.events, self.plan, self.endpoints) for n in (0, 1)]
+        if Feature.POP_RECOVERY in self.plan.features:
             self.kept_pops = KeptPops(self)
             self.redis_clients = [*self.kept_pops.clients]
         else:
             self.redis_clients = [RedisClient(n, self) for n in range(self.plan.redis_clients)]
-        for client in (*self.clients, *self.workers, *self.watchers, *self.redis_clients):
+        for client in (*self.clients, *self.workers, *self.watchers, *self.redis_clients, *self.applications):
             client.start()
         if faults:
             self.faults.start()
@@ -144,9 +155,17 @@ class World:
             raise Violation(f"only {self.seen.operations} of {operations} operations within ten minutes")
         self.faults.stop()
         self.operator.settle()
-        for client in (*self.clients, *self.workers, *self.redis_clients):
+        for client in (*self.clients, *self.workers, *self.redis_clients, *self.applications):
             client.stopped = True
         self.settle()
+
+    def _check(self) -> None:
+        for application in self.applications:
+            application.audit_cache()
+        self.settle()
+        check_expiry(self)
+        if Feature.SENTINELS in self.plan.features:
+            check_sentinels(self)
         markers: set[bytes] = set()
         if self.kept_pops is not None:
             markers = self.kept_pops.check()
@@ -162,17 +181,12 @@ class World:
         check_history(self)
         check_time(self)
 
-    def _wait_for_protocol_upgrade(self) -> None:
-        """Run until the cluster has upgraded to the newest protocol version, which all but plain clients need."""
-        while all(machine.version < PROTOCOL_VERSION for machine in self.machines.values()):
-            self.events.run(self.events.now + self.plan.election_us)
-
     def settle(self) -> None:
         """Run until all clients are idle and all nodes have the same log. Raise Violation if that takes too long."""
         step, deadline = self.plan.election_us // 2, self.events.now + 200 * self.plan.election_us
         while True:
             self.events.run(self.events.now + step)
-            clients = (*self.clients, *self.workers, *self.redis_clients)
+            clients = (*self.clients, *self.workers, *self.redis_clients, *self.applications)
             quiet = all(client.idle for client in clients) and self.operator.healthy
             if quiet and converged(self) and self._watchers_caught_up():
                 return
@@ -184,6 +198,7 @@ class World:
         states = [process.state for process in members(self)]
         revision = max(state.revision for state in states)
         left = any(state.table.leases.earliest_ms is not None for state in states)
+        left = left or self.leader().process.state.table.first_timer_ms is not None
         return not left and all(watcher.knows(revision) for watcher in self.watchers)
 
     def digest(self) -> str:

@@ -34,8 +34,19 @@ cdef struct Source:
     size_t left
 
 
+cdef bint is_clock_frozen = False
+
+
+def freeze_clock(bint is_frozen):
+    """Hide real time from running scripts, so that a simulation pauses them at the same points on every machine."""
+    global is_clock_frozen
+    is_clock_frozen = is_frozen
+
+
 cdef long coarse_clock() noexcept nogil:
     cdef timespec now
+    if is_clock_frozen:
+        return 0
     clock_gettime(CLOCK_MONOTONIC_COARSE, &now)
     return now.tv_sec * 1_000_000_000 + now.tv_nsec
 
