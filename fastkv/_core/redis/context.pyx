@@ -22,6 +22,7 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     MAX_QUEUED_KEYS = 25_000        # that one command fetches together
+    BLOCKING_KEY_BYTES = 150        # the objects for each key of a command that blocks
     MAX_MONITORED_CALLS = 500       # of one request
 
 DENIAL = struct.Struct("<BB?H")
@@ -214,6 +215,7 @@ cdef class Context:
     cdef int block(self, list keys, uint8_t key_type, int64_t timeout_ms, list arguments) except -1:
         cdef bytes key
         cdef dict names = {}
+        self.workspace.check(Limit.REQUEST_MEMORY, BLOCKING_KEY_BYTES * len(keys))
         for key in keys:
             self.workspace.spend(4)
             names[key_bytes(self.authorize(borrow(key), self.access))] = None

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport int64_t, uint8_t
 
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport NO_WAIT, to_integer
@@ -33,7 +33,10 @@ cdef int block_pop(Context c, Arguments arguments, Keys keys, uint8_t key_type, 
     cdef Py_ssize_t i
     if timeout_ms == NO_WAIT or not c.may_block:
         return c.reply.null_array()
-    for i in range(keys.start, keys.stop):      # refuse now, not when an element arrives
-        c.workspace.spend(1)
-        c.authorize(arguments.at(i), KeyAccess.WRITES)
-    return c.block(arguments[keys.start:keys.stop], key_type, timeout_ms, arguments[:])
+    cdef list words = []
+    for i in range(arguments.count):
+        c.workspace.spend(2)
+        words.append(key_bytes(arguments.at(i)))
+        if keys.start <= i < keys.stop:         # refuse now, not when an element arrives
+            c.authorize(arguments.at(i), KeyAccess.WRITES)
+    return c.block(words[keys.start:keys.stop], key_type, timeout_ms, words)
