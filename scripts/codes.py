@@ -13,6 +13,7 @@ from pathlib import Path
 PACKAGE = Path(__file__).resolve().parents[1] / "fastkv"
 NOTICE = "Generated from `_core/codes.pxd` by scripts/codes.py; do not edit."
 STUB_HEAD = f"# {NOTICE}\nfrom enum import IntEnum\n"
+CLASS_HEAD = 'class {0}(_Code):\n    """A copy of the compiled `{0}`."""\n\n'
 MODULE_HEAD = f'''"""The client's protocol constants. {NOTICE}"""
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ def read_enums(path: str) -> dict[str, dict[str, str]]:
     }
 
 
-def render_class(name: str, base: str, members: dict[str, str]) -> str:
+def render_class(head: str, members: dict[str, str]) -> str:
     """Return the source of an enum."""
-    return f"class {name}({base}):\n" + "".join(f"    {member} = {value}\n" for member, value in members.items())
+    return head + "".join(f"    {member} = {value}\n" for member, value in members.items())
 
 
 def generate() -> dict[Path, str]:
@@ -52,12 +53,12 @@ def generate() -> dict[Path, str]:
     enums, copy = read_enums("_core/codes.pxd"), PACKAGE / "codec/codes.py"
     constants = enums.pop("")
     stub = [STUB_HEAD, "".join(f"{name}: int\n" for name in constants)]
-    stub += [render_class(name, "IntEnum", members) for name, members in enums.items()]
+    stub += [render_class(f"class {name}(IntEnum):\n", members) for name, members in enums.items()]
 
     enums["Cause"] = read_enums("_core/state/changes/history.pxd")["Cause"]
     used = {word for path in copy.parent.glob("*.py") if path != copy for word in re.findall(r"\w+", path.read_text())}
     module = [MODULE_HEAD, "".join(f"{name} = {value}\n" for name, value in constants.items() if name in used)]
-    module += [render_class(name, "_Code", members) for name, members in enums.items() if name in used]
+    module += [render_class(CLASS_HEAD.format(name), members) for name, members in enums.items() if name in used]
     return {PACKAGE / "_core/codes.pyi": "\n".join(stub), copy: "\n\n".join(module)}
 
 

@@ -36,6 +36,8 @@ DATABASE_MIN_VERSION = 7
 
 
 class Opcode(_Code):
+    """A copy of the compiled `Opcode`."""
+
     HELLO = 0x01
     ERROR = 0x03
     PING = 0x04
@@ -78,6 +80,8 @@ class Opcode(_Code):
 
 
 class Status(_Code):
+    """A copy of the compiled `Status`."""
+
     OK = 0
     KEY_NOT_FOUND = 1
     PRECONDITION_FAILED = 2
@@ -125,6 +129,8 @@ class Status(_Code):
 
 
 class Kind(_Code):
+    """A copy of the compiled `Kind`."""
+
     NOOP = 0
     ENTRY_PUT = 1
     ENTRY_DELETE = 2
@@ -146,6 +152,8 @@ class Kind(_Code):
 
 
 class FrameFlag(_Code):
+    """A copy of the compiled `FrameFlag`."""
+
     RESPONSE = 0x80
     CREATED = 0x01
     FORWARDED = 0x02
@@ -154,6 +162,8 @@ class FrameFlag(_Code):
 
 
 class CommandFlag(_Code):
+    """A copy of the compiled `CommandFlag`."""
+
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
@@ -165,6 +175,8 @@ class CommandFlag(_Code):
 
 
 class KeyType(_Code):
+    """A copy of the compiled `KeyType`."""
+
     TYPE_STRING = 0
     TYPE_LIST = 1
     TYPE_HASH = 2
@@ -174,6 +186,8 @@ class KeyType(_Code):
 
 
 class LeaseOp(_Code):
+    """A copy of the compiled `LeaseOp`."""
+
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
@@ -181,6 +195,8 @@ class LeaseOp(_Code):
 
 
 class CompareTarget(_Code):
+    """A copy of the compiled `CompareTarget`."""
+
     VALUE_OF = 1
     MOD_REVISION_OF = 2
     CREATE_REVISION_OF = 3
@@ -190,6 +206,8 @@ class CompareTarget(_Code):
 
 
 class Relation(_Code):
+    """A copy of the compiled `Relation`."""
+
     EQUAL = 0
     NOT_EQUAL = 1
     LESS = 2
@@ -197,18 +215,24 @@ class Relation(_Code):
 
 
 class Consistency(_Code):
+    """A copy of the compiled `Consistency`."""
+
     LINEARIZABLE = 0
     LEASE_READ = 1
     STALE_READ = 2
 
 
 class ScanFlag(_Code):
+    """A copy of the compiled `ScanFlag`."""
+
     REVERSE = 0x01
     KEYS_ONLY = 0x02
     AS_OF = 0x04
 
 
 class Cause(_Code):
+    """A copy of the compiled `Cause`."""
+
     CHANGED = 1
     DELETED = 2
     EXPIRED = 3
