@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,10 +9,11 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from tests.api.etcd.etcdctl import Etcdctl
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, etcdctl, metric, problems
+from tests.e2e.capacity import MIB
 from tests.framework.apis import Api
+from tests.framework.clients import binary_client, redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 VALUE = b"v" * 10_000
@@ -27,12 +27,12 @@ def cluster(cluster: Cluster) -> Iterator[Cluster]:
 
 
 def set_quota(node: Node, request: dict[str, object]) -> tuple[int, dict]:
-    return node.request("POST", "/cluster/quotas", json.dumps(request).encode())
+    return node.request("POST", "/cluster/quotas", request)
 
 
 def test_the_idle_time_includes_the_reads_of_other_nodes_unless_they_do_not_touch(cluster: Cluster) -> None:
     first, second = cluster.followers()
-    with client(first) as observer, client(second) as reader, client(second) as scanner:
+    with redis_client(first) as observer, redis_client(second) as reader, redis_client(second) as scanner:
         observer.config_set("maxmemory-policy", "allkeys-lru")
         observer.mset({"read": 1, "scanned": 1})
         scanner.client_no_touch("on")
@@ -41,7 +41,7 @@ def test_the_idle_time_includes_the_reads_of_other_nodes_unless_they_do_not_touc
             reader.get("read"), scanner.get("scanned"), observer.incr("other")
             return observer.object("idletime", "scanned") > observer.object("idletime", "read")
 
-        eventually(differ, within_s=60, what="only the scanned key to be idle")
+        eventually(differ, what="only the scanned key to be idle")
         assert observer.waitaof(1, 1, 0) == [1, 1]
 
 
@@ -58,7 +58,7 @@ def test_a_reached_quota_refuses_more_data_until_some_is_deleted(cluster: Cluste
 def test_a_reached_quota_is_reported_and_a_refused_write_can_be_retried(cluster: Cluster) -> None:
     first, second = cluster.followers()
     assert "1.0 MiB" in run("quota", "set", "1MiB", "--endpoints", first.endpoint).output
-    with fastkv.connect(first.endpoint, timeout=60, follow_leader=False) as kv, client(second, 1) as connection:
+    with binary_client(first) as kv, redis_client(second, db=1) as connection:
         kv.put("large", bytes(MIB))
         with pytest.raises(redis.OutOfMemoryError, match="The cluster has reached its quota of 1048576 bytes"):
             connection.set("more", "x")
@@ -68,8 +68,8 @@ def test_a_reached_quota_is_reported_and_a_refused_write_can_be_retried(cluster:
         assert second.request("GET", "/cluster/quotas")[1]["cluster"] == {
             "live_bytes": MIB + 37, "quota_bytes": MIB, "full": True,
         }  # fmt: skip
-        assert "the cluster has reached its quota" in problems(second)
-        assert metric(second, 'database_live_bytes{db="0"}') == MIB + 37
+        assert "the cluster has reached its quota" in second.problems()
+        assert second.metric('database_live_bytes{db="0"}') == MIB + 37
         assert connection.info()["space_db0"]["live_bytes"] == connection.info()["used_memory"] == MIB + 37
         kv.put("large", "smaller")
         assert connection.set("more", "x")
@@ -96,7 +96,8 @@ def test_an_invalid_quota_is_explained(shared_cluster: Cluster, request_body: di
 @pytest.mark.integration
 def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases(cluster: Cluster) -> None:
     reader, writer = cluster.followers()
-    with client(reader, 1) as reads, client(writer, 1) as cache, client(writer) as queue, cache.pubsub() as events:
+    reads, cache, queue = redis_client(reader, db=1), redis_client(writer, db=1), redis_client(writer)
+    with reads, cache, queue, cache.pubsub() as events:
         assert cache.config_set("maxmemory", "2Gi")
         assert cache.config_get("maxmemory") == {"maxmemory": str(2 << 30)}
         assert cache.config_set("maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
@@ -113,21 +114,20 @@ def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases
             for number in range(400):
                 assert reads.get("hot") == VALUE
                 (kv.put if number % 2 else cache.set)(f"cold:{number}", VALUE)
-            eventually(lambda: cache.info()["used_memory"] <= MIB, within_s=60, what="the last eviction")
+            eventually(lambda: cache.info()["used_memory"] <= MIB, what="the last eviction")
             assert kv.get("leased").value == VALUE
         assert events.get_message(timeout=60)["data"].startswith(b"cold:")
         assert cache.dbsize() + cache.info()["evicted_keys"] - before == 402
         assert queue.llen("jobs") == 200
-        live, evictable = (metric(writer, f'database_{kind}_bytes{{db="1"}}') for kind in ("live", "evictable"))
+        live, evictable = (writer.metric(f'database_{kind}_bytes{{db="1"}}') for kind in ("live", "evictable"))
         assert len(VALUE) < live - evictable < 2 * len(VALUE)
 
 
 @pytest.mark.needs("etcdctl")
 def test_quotas_survive_a_restart_and_a_restore_and_raise_etcds_alarm(tmp_path: Path) -> None:
-    (port,) = free_ports(1)
-    with running_cluster(tmp_path, 1, extra=f"server: {{etcd_port: {port}}}") as cluster:
+    with running_cluster(tmp_path, 1, etcd=True, in_process=True) as cluster:
         (node,) = cluster
-        with client(node) as connection, client(node, 3) as other:
+        with redis_client(node) as connection, redis_client(node, db=3) as other:
             connection.rpush("jobs", *[VALUE] * 20)
             other.hset(b"\xff" * 600, mapping=dict.fromkeys(range(100), VALUE))
             connection.set(b"\xff", 1)
@@ -141,5 +141,5 @@ def test_quotas_survive_a_restart_and_a_restore_and_raise_etcds_alarm(tmp_path: 
                 assert run("snapshot", "restore", *arguments).exit_code == 0
             cluster.start()
             assert node.request("GET", "/cluster/quotas")[1] == expected
-            assert "database space exceeded" in etcdctl(port, "put", "more", "data").stderr
-            assert "NOSPACE" in etcdctl(port, "alarm", "list").stdout
+            assert "database space exceeded" in Etcdctl(cluster).error("put more data")
+            assert "alarm:NOSPACE" in Etcdctl(cluster)("alarm list")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 from urllib.parse import quote
 
@@ -63,10 +62,3 @@ MARKUP = b"<img src=x onerror=alert(document.domain)>"
 
 def console_of(node: Node) -> str:
     return f"http://127.0.0.1:{node.http_port}/console"
-
-
-PASSWORD = "a long enough password"
-
-
-def authorization(user: str) -> dict[str, str]:
-    return {"Authorization": "Basic " + base64.b64encode(f"{user}:{PASSWORD}".encode()).decode()}

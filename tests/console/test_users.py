@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-import fastkv
-from tests.console.actions import PASSWORD, authorization
 from tests.console.browser import Page
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.clients import PASSWORD, Login
+from tests.framework.cluster import Node
+from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -17,23 +17,15 @@ pytestmark = pytest.mark.e2e
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """Start one node with the users `admin` and `reader`, who lacks the `status` permission."""
-    directory = tmp_path_factory.mktemp("users")
-    (directory / "admin").write_text(f"admin:{PASSWORD}\n")
-    with Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n') as cluster:
-        (node,) = cluster
-        node.headers = authorization("admin")
-        cluster.start()
-        eventually(lambda: "admin" in node.request("GET", "/cluster/access")[1].get("users", ()), what="a user")
-        with fastkv.connect(node.endpoint, user="admin", password=PASSWORD, connect_timeout=10) as kv:
-            kv.admin({"do": "rules", "set": "role", "name": "reader", "read": ["*"]})
-            kv.admin({"do": "rules", "set": "user", "name": "reader", "roles": ["reader"], "password": PASSWORD})
-            kv.put("greeting", "hello")
+    with running_secure_cluster(tmp_path_factory.mktemp("users"), 1, tls=False) as (node,):
+        add_user([node], "reader", password=PASSWORD, read=["*"])
+        node.put("greeting", "hello")
         yield node
 
 
 def sign_in(page: Page, node: Node, user: str) -> None:
     page.call("Network.enable")
-    page.call("Network.setExtraHTTPHeaders", headers=authorization(user))
+    page.call("Network.setExtraHTTPHeaders", headers=Login(user, PASSWORD).headers)
     page.go(f"http://127.0.0.1:{node.http_port}/console")
     page.until_text("#user", f"Signed in as {user}")
 

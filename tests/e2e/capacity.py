@@ -2,48 +2,23 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, Node
 
 MIB = 1 << 20
-
-
-def client(node: Node, db: int = 0, timeout_s: float = 60) -> redis.Redis:
-    """Return a Redis client that repeats no command."""
-    return redis.Redis("127.0.0.1", node.raft_port, db=db, socket_timeout=timeout_s, retry=Retry(NoBackoff(), 0))
-
-
-def metric(node: Node, name: str) -> float:
-    """Return a metric, which is given without `fastkv_` and with its labels."""
-    text = node.request("GET", "/metrics")[1]
-    lines = (text.decode() if isinstance(text, bytes) else text).splitlines()
-    return float(next(line for line in lines if line.startswith(f"fastkv_{name} ")).rpartition(" ")[2])
-
-
-def problems(node: Node) -> str:
-    return "; ".join(node.health()["problems"])
 
 
 def directory_bytes(path: Path) -> int:
     """Return the allocated size of a directory whose files may come and go."""
     output = subprocess.run(["du", "-s", "--block-size=1", str(path)], capture_output=True, text=True, check=False)
     return int(output.stdout.split()[0])
-
-
-def etcdctl(port: int, *arguments: str) -> subprocess.CompletedProcess[str]:
-    command = ["etcdctl", f"--endpoints=127.0.0.1:{port}", "--command-timeout=60s", *arguments]
-    environment = {**os.environ, "ETCDCTL_API": "3"}
-    return subprocess.run(command, capture_output=True, text=True, errors="replace", check=False, env=environment)
 
 
 @contextmanager
@@ -83,3 +58,6 @@ def fill_disk(path: Path) -> None:
     with path.open("ab", buffering=0) as file, pytest.raises(OSError, match="No space left"):  # noqa: PT012
         while True:
             file.write(bytes(MIB))
+
+
+client, metric = redis_client, Node.metric

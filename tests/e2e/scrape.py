@@ -32,8 +32,3 @@ class Scrape:
     def labelled(self, name: str, label: str) -> dict[str, float]:
         """Return the values of a metric, keyed by one label."""
         return {dict(labels)[label]: value for (found, labels), value in self.samples.items() if found == name}
-
-
-def metric(node: Node, name: str) -> float:
-    lines = node.request("GET", "/metrics")[1].decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"fastkv_{name} "))

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -13,6 +14,12 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 ACTIVATE = ". .venv/bin/activate"
 LIMIT_S = 120.0
+
+
+def console_commands(page: str) -> list[str]:
+    """Return the command lines in the console blocks of a page of the docs."""
+    blocks = re.findall(r"```console\n(.*?)```", (ROOT / "docs" / page).read_text(), flags=re.DOTALL)
+    return re.findall(r"^\$ (.*)", "".join(blocks), flags=re.MULTILINE)
 
 
 class Shell:

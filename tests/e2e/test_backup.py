@@ -67,13 +67,7 @@ def configurations(cluster: Cluster) -> int:
     return sum(entry["kind"] == "config" for entry in page["entries"])
 
 
-def problems(cluster: Cluster, node_id: str) -> str:
-    try:
-        return " ".join(cluster.nodes[node_id].request("GET", "/health", timeout_s=5)[1]["problems"])
-    except OSError:
-        return ""
-
-
+@pytest.mark.sample
 def test_restore_drill(old: Cluster, tmp_path: Path) -> None:
     """The whole way: back up under load, lose everything, restore three nodes, and go on with another life."""
     path = tmp_path / "drill.fkvbackup"
@@ -91,7 +85,7 @@ def test_restore_drill(old: Cluster, tmp_path: Path) -> None:
     assert {answer["state_hash"] for answer in said} == {saved["state_hash"]}
     assert len({answer["restored"] for answer in said}) == 1
     assert len({answer["disk"] for answer in said}) == 3
-    try:
+    with new:
         new.start()
         with fastkv.connect(new.endpoints, timeout=60) as kv:
             there = {item.key.decode(): item.value for item in kv.scan("key-")}
@@ -110,8 +104,6 @@ def test_restore_drill(old: Cluster, tmp_path: Path) -> None:
         restarted.start()
         new.leader()
         assert restarted.get("life")[1]["revision"] == revision
-    finally:
-        new.close()
 
 
 def test_every_node_serves_the_same_backup(old: Cluster, tmp_path: Path) -> None:
@@ -208,11 +200,11 @@ def test_nodes_of_different_restores_do_not_mix(old: Cluster, backup: Path, tmp_
     third = new.nodes["node-3"]
     shutil.rmtree(third.data_path)
     assert restore(later, new, "node-3")[0] == 0
-    try:
+    with new:
         for node in new:
             node.start()
         new.leader(among=[new.nodes["node-1"], new.nodes["node-2"]])
-        eventually(lambda: "different backup" in problems(new, "node-3"), within_s=60, what="node-3 to be refused")
+        eventually(lambda: "different backup" in third.problems(), what="node-3 to be refused")
         with fastkv.connect(new.nodes["node-1"].endpoint, timeout=60) as kv:
             kv.put("written", "1")
             assert kv.get("since").value is None
@@ -224,44 +216,26 @@ def test_nodes_of_different_restores_do_not_mix(old: Cluster, backup: Path, tmp_
         third.start()
         new.leader()
         assert third.get("written")[0] == 200, "one that was never met is let in, and catches up"
-        eventually(lambda: configurations(new) == 4, within_s=60, what="every member's disk to be noted")
+        eventually(lambda: configurations(new) == 4, what="every member's disk to be noted")
         third.kill()
         shutil.rmtree(third.data_path)
         assert restore(backup, new, "node-3")[0] == 0
         third.start()
         text = "another data directory"
-        eventually(lambda: text in problems(new, "node-3"), within_s=60, what="node-3 to be refused")
-    finally:
-        new.close()
+        eventually(lambda: text in third.problems(), what="node-3 to be refused")
 
 
-def test_without_a_majority_only_a_stale_backup_can_be_taken(old: Cluster, tmp_path: Path) -> None:
-    first, second, third = old
-    for node in (first, second):
-        node.kill()
-    try:
-        path = tmp_path / "stale"
-        assert snapshot("save", str(path), "--endpoints", third.endpoint)[0] == 4
-        assert not path.exists()
-        assert save(path, third.endpoint, "--stale")["node"] == "node-3"
-        assert snapshot("status", str(path))[1]["keys"] >= KEYS - 1
-    finally:
-        for node in (first, second):
-            node.start()
-        old.leader()
-
-
-def test_a_node_that_dies_while_it_sends_is_skipped(old: Cluster, tmp_path: Path) -> None:
-    """The one that is asked first is gone; the next one makes a backup of its own."""
-    leader = old.leader()
-    dead = old.followers()[0]
-    dead.kill()
-    try:
-        endpoints = ",".join(node.endpoint for node in (dead, leader))
-        assert save(tmp_path / "b", endpoints)["node"] == leader.node_id
-    finally:
-        dead.start()
-        old.leader()
+def test_a_dead_node_is_skipped_and_without_a_majority_only_a_stale_backup_works(old: Cluster, tmp_path: Path) -> None:
+    leader, (first, second), path = old.leader(), old.followers(), tmp_path / "stale"
+    first.kill()
+    assert save(tmp_path / "b", f"{first.endpoint},{leader.endpoint}")["node"] == leader.node_id
+    leader.kill()
+    assert snapshot("save", str(path), "--endpoints", second.endpoint)[0] == 4
+    assert not path.exists()
+    assert save(path, second.endpoint, "--stale")["node"] == second.node_id
+    assert snapshot("status", str(path))[1]["keys"] >= KEYS - 1
+    second.kill()
+    old.start()
 
 
 def test_a_node_limits_concurrent_backups_and_keeps_serving(old: Cluster) -> None:
@@ -353,7 +327,7 @@ def test_a_backup_that_is_interrupted_leaves_nothing(slow: Cluster, tmp_path: Pa
     command = [sys.executable, "-m", "fastkv", "snapshot", "save", str(directory / "b"), "--endpoints", slow.endpoints]
     # A shell's background jobs ignore the signal, and whatever they start does.
     with subprocess.Popen(["env", "--default-signal=INT", *command], stderr=subprocess.PIPE) as saving:
-        eventually(lambda: any(directory.iterdir()), within_s=60, what="the first bytes")
+        eventually(lambda: any(directory.iterdir()), what="the first bytes")
         saving.send_signal(signal.SIGINT)
         _, error = saving.communicate(timeout=60)
     assert saving.returncode == 1

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 from cryptography import x509
 
 import fastkv
@@ -19,7 +20,9 @@ from fastkv.chaos.ports import free_ports
 from fastkv.net.ca import CertificateAuthority
 from tests.cli.in_process import run
 from tests.e2e.shell import ACTIVATE, ROOT, Shell
+from tests.framework.clients import binary_client, certificates
 from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.security import CERTIFIED_ADMIN, running_secure_cluster, tls_settings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(240)]
 
@@ -28,19 +31,12 @@ def files(directory: Path, name: str = "nodes") -> str:
     return f"cert: {directory}/{name}.crt, key: {directory}/{name}.key"
 
 
-def health(node: Node) -> dict:
-    return node.request("GET", "/health")[1] if node.listens() else {"problems": [], "status": "down"}
-
-
 def wait_for_problem(node: Node, text: str) -> None:
-    eventually(lambda: text in " ".join(health(node)["problems"]), within_s=60, what=f"{text!r}; see {node.log_path}")
+    eventually(lambda: text in node.problems(), what=f"{text!r}; see {node.log_path}")
 
 
 def wait_until_healthy(cluster: Cluster) -> None:
-    def healthy() -> bool:
-        return all((report["status"], report["problems"]) == ("ok", []) for report in map(health, cluster))
-
-    eventually(healthy, within_s=60, what=f"no problems; logs in {cluster.directory}")
+    eventually(lambda: all(not node.problems() and node.health()["status"] == "ok" for node in cluster), what="health")
 
 
 @pytest.fixture
@@ -52,10 +48,7 @@ def pair(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def start(node: Node, settings: str) -> None:
-    assert node.config is not None
-    own = node.config.with_name(f"{node.node_id}.yaml")
-    own.write_text(node.config.read_text() + settings)
-    node.config = own
+    node.configure(**yaml.safe_load(settings) or {})
     node.start()
 
 
@@ -79,8 +72,8 @@ def test_a_certificate_of_another_cluster_is_named_everywhere(pair: Cluster, tmp
         start(node, f"tls: {{{files(certs)}, ca: {certs}/ca.crt}}\nauth: {{enabled: {auth}}}")
     node, cause = pair.nodes["node-1"], f"names fastkv://old/*, not fastkv://{name}/node-"
     wait_for_problem(node, "TLS with node-2 failed: it rejected this node")
-    assert not [problem for problem in health(node)["problems"] if cause not in problem]
-    eventually(lambda: re.search(f"TLS with node-2.*{re.escape(cause)}", node.log_text()), within_s=60, what="the log")
+    assert not [problem for problem in node.health()["problems"] if cause not in problem]
+    eventually(lambda: re.search(f"TLS with node-2.*{re.escape(cause)}", node.log_text()), what="the log")
     login = {"FASTKV_USER": "alice", "FASTKV_PASSWORD": "secret"}
     shell = Shell(tmp_path, {"FASTKV_ENDPOINTS": node.endpoint, "FASTKV_CA": f"{certs}/ca.crt", **login})
     shell.type(ACTIVATE)
@@ -117,27 +110,16 @@ def test_both_sides_report_a_node_without_tls(pair: Cluster, tmp_path: Path) -> 
 
 @pytest.mark.sample
 def test_a_running_client_follows_a_new_ca_and_certificate(tmp_path: Path) -> None:
-    certs = tmp_path / "certs"
-
-    def issue() -> None:
-        shutil.rmtree(certs, ignore_errors=True)
-        authority = CertificateAuthority.create(certs, "ca", 90)
-        authority.node("any", "*", [], 90)
-        authority.client("alice", 90)
-
-    issue()
-    cluster = Cluster(tmp_path, 1, extra=f"tls: {{{files(certs)}, ca: {certs}/ca.crt, verify_clients: true}}")
-    (node,), cert = cluster, (certs / "alice.crt", certs / "alice.key")
-    try:
+    with (
+        running_secure_cluster(tmp_path, 1, auth=False, settings={"tls": {"verify_clients": True}}) as (node,),
+        binary_client(node, CERTIFIED_ADMIN) as kv,
+    ):
+        kv.put("k", "v")
+        node.stop()
+        shutil.rmtree(certificates(node))
+        tls_settings(tmp_path)
         node.start()
-        with fastkv.connect(node.endpoint, tls=certs / "ca.crt", cert=cert, timeout=60) as kv:
-            kv.put("k", "v")
-            node.stop()
-            issue()
-            node.start()
-            assert kv.get("k").text == "v"
-    finally:
-        cluster.close()
+        assert kv.get("k").text == "v"
 
 
 def test_a_secure_local_cluster_is_used_as_it_prints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

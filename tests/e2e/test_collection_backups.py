@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,19 +23,14 @@ from tests.storage.stores import OpenStore
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
-def health(node: Node) -> dict[str, Any]:
-    found: dict[str, Any] = node.request("GET", "/health")[1]
-    return found
-
-
 def private_records(node: Node) -> int:
     with OpenStore(node.data_path / "store", cluster="test-" + node.data_path.parents[1].name) as opened:
         return sum(split_key(key)[0] == PRIVATE_DB for key in opened.contents())
 
 
+@pytest.mark.sample
 def test_point_in_time_recovery_replays_redis_commands(tmp_path: Path) -> None:
     backup, archive = tmp_path / "backup", tmp_path / "archive"
-    (tmp_path / "old").mkdir()
     extra = f'backup:\n  archive_dir: "{archive}"\n  archive_interval_s: 1\n'
     with running_cluster(tmp_path / "old", 1, extra=extra) as old, raw_redis(source := old.leader()) as call:
         fill(call)
@@ -48,7 +42,7 @@ def test_point_in_time_recovery_replays_redis_commands(tmp_path: Path) -> None:
             for number in range(50):
                 pipeline.sadd("set/large", f"later {number}")
             pipeline.execute()
-        revision = health(source)["revision"]
+        revision = source.health()["revision"]
         states["revision"] = ("--archive", str(archive), "--to-revision", str(revision)), contents(call)
         call("RENAME", "zset/large", "renamed")
         states["end"] = ("--archive", str(archive)), contents(call)
@@ -71,7 +65,6 @@ def test_point_in_time_recovery_replays_redis_commands(tmp_path: Path) -> None:
 
 def test_garbage_collection_resumes_after_a_restore(tmp_path: Path) -> None:
     backup, archive = tmp_path / "backup", tmp_path / "archive"
-    (tmp_path / "old").mkdir()
     extra = f'backup:\n  archive_dir: "{archive}"\n  archive_interval_s: 1\n'
     with running_cluster(tmp_path / "old", 1, extra=extra) as old, raw_redis(source := old.leader()) as call:
         for _ in range(4):
@@ -81,14 +74,13 @@ def test_garbage_collection_resumes_after_a_restore(tmp_path: Path) -> None:
         assert source.stop() == 0
     entries = read_log(source.data_path, 0, 20)["entries"]
     deletion = max(entry["index"] for entry in entries if entry.get("key") == "doomed")
-    (tmp_path / "new").mkdir()
     with closing(Cluster(tmp_path / "new", 1, extra=SMALL)) as new:
         (node,) = new
         assert restore(backup, new, "node-1", "--archive", str(archive), "--to-index", str(deletion))[0] == 0
         assert private_records(node) > 1000
         new.start()
         store = node.data_path / "store" / DATA_FILE
-        eventually(lambda: read_meta(store)[0].key_count < 5, within_s=60, what="the deletion of the pages")
+        eventually(lambda: read_meta(store)[0].key_count < 5, what="the deletion of the pages")
         assert node.stop() == 0
         assert private_records(node) < 5
         assert examine(node.data_path)["whole"]

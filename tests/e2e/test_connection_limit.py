@@ -15,7 +15,6 @@ import fastkv
 from fastkv.api.etcd.schema import pb
 from tests.api.etcd.raw import RawClient, framed
 from tests.cli.in_process import run
-from tests.e2e.capacity import metric, problems
 from tests.framework.clients import binary_client, cli_environment, redis_client
 from tests.framework.cluster import Cluster, Node, eventually
 from tests.framework.security import add_user, running_secure_cluster
@@ -52,7 +51,7 @@ def leaked() -> Iterator[ExitStack]:
 
 def await_room(node: Node, api: str, count: int = LIMIT) -> None:
     name = f'connections_available{{api="{api}"}}'
-    eventually(lambda: metric(node, name) == count, within_s=20, what=f"{name} to be {count}")
+    eventually(lambda: node.metric(name) == count, within_s=20, what=f"{name} to be {count}")
 
 
 def leak_redis_clients(node: Node, leaked: ExitStack) -> None:
@@ -75,18 +74,18 @@ def test_a_restarted_peer_links_to_a_full_node(cluster: Cluster, node: Node, lea
     peer.start()
     cluster.leader()
     eventually(lambda: peer.put("k", "v")[0] in (200, 201), within_s=PATIENCE_S, what="a write")
-    assert "limits.connections (8) is reached for binary and Redis clients" in problems(node)
+    assert "limits.connections (8) is reached for binary and Redis clients" in node.problems()
     assert "Too many open files" not in node.log_text()
     leaked.close()
     await_room(node, "binary")
-    assert "limits.connections" not in problems(node)
+    assert "limits.connections" not in node.problems()
 
 
 def test_an_administrator_kills_leaked_redis_clients(node: Node, leaked: ExitStack) -> None:
     leak_redis_clients(node, leaked)
     with redis_client(node) as application, pytest.raises(redis.ConnectionError, match="max number of clients reached"):
         application.set("refused", "v")
-    assert metric(node, 'connections_refused_total{api="binary"}') > 0
+    assert node.metric('connections_refused_total{api="binary"}') > 0
     with redis_client(node) as administrator:
         assert len(administrator.client_list()) > LIMIT
         own_id = administrator.client_id()

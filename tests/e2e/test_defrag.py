@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.api.etcd.etcdctl import Etcdctl
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, directory_bytes, etcdctl
+from tests.e2e.capacity import MIB, directory_bytes
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
@@ -23,13 +25,13 @@ VALUE = os.urandom(1000)
 
 
 def store(node: Node, prefix: str, mib: int) -> None:
-    with client(node) as connection:
+    with redis_client(node) as connection:
         for first in range(0, mib * 1000, 1000):
             connection.mset({f"{prefix}:{number}": VALUE for number in range(first, first + 1000)})
 
 
 def delete(node: Node, prefix: str, mib: int) -> None:
-    with client(node) as connection:
+    with redis_client(node) as connection:
         for first in range(0, mib * 1000, 1000):
             assert connection.delete(*(f"{prefix}:{number}" for number in range(first, first + 1000))) == 1000
 
@@ -43,9 +45,9 @@ def test_each_command_returns_the_space(tmp_path: Path) -> None:
         for defragment in (
             lambda: run("defrag", "--endpoints", node.endpoint).exit_code == 0,
             lambda: node.request("POST", "/defrag")[0] == 200,
-            lambda: etcdctl(node.etcd_port, "defrag").returncode == 0,
+            lambda: Etcdctl([node])("defrag"),
         ):
-            with client(node, 2) as connection:
+            with redis_client(node, db=2) as connection:
                 connection.rpush("list", *[VALUE] * 10_000)
                 assert run("snapshot", "save", "-", "--endpoints", node.endpoint).exit_code == 0
                 assert node.metric("store_bytes") > 10 * MIB
@@ -62,7 +64,7 @@ def test_a_deleted_gigabyte_comes_back_by_itself_without_a_failed_write(tmp_path
         leader, stop = cluster.leader(), threading.Event()
 
         def write() -> int:
-            with client(cluster.followers()[0]) as connection:
+            with redis_client(cluster.followers()[0]) as connection:
                 return next(count for count in itertools.count(1) if connection.incr("n") != count or stop.wait(0.01))
 
         store(leader, "kept", 50)
@@ -77,7 +79,7 @@ def test_a_deleted_gigabyte_comes_back_by_itself_without_a_failed_write(tmp_path
                 )  # fmt: skip
         finally:
             stop.set()
-        with client(leader) as connection:
+        with redis_client(leader) as connection:
             assert (writing.result(), connection.dbsize()) == (int(connection.get("n")), 50_001)
 
 
@@ -88,7 +90,7 @@ def test_a_kill_during_a_defragmentation_loses_nothing(tmp_path: Path) -> None:
         (node,) = cluster
         store(node, "kept", 20)
         for attempt in range(12):
-            with ThreadPoolExecutor(1) as pool, client(node) as connection:
+            with ThreadPoolExecutor(1) as pool, redis_client(node) as connection:
                 pool.submit(lambda: [node.request("POST", "/defrag") for _ in range(1000)])    # ends with the node
                 for number in range(rng.randrange(1, 300)):
                     batch = {f"kept:{rng.randrange(20_000)}": f"{attempt}:{number}".encode() * 200 for _ in range(10)}
@@ -96,7 +98,7 @@ def test_a_kill_during_a_defragmentation_loses_nothing(tmp_path: Path) -> None:
                     written |= batch
                 node.kill()
             cluster.start()
-            with client(node) as connection:
+            with redis_client(node) as connection:
                 assert (connection.mget(list(written)), connection.dbsize()) == (list(written.values()), 20_000)
         assert "defragmented the store" in node.log_text()
         assert node.stop() == 0

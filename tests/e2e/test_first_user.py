@@ -20,7 +20,7 @@ def closed(directory: Path, admin_file: Path | str = "off") -> Cluster:
 
 
 def wait_for(node: Node, text: str) -> None:
-    eventually(lambda: text in node.log_text(), within_s=60, what=f"{text!r} in {node.log_path}")
+    eventually(lambda: text in node.log_text(), what=f"{text!r} in {node.log_path}")
 
 
 def test_the_log_explains_how_to_create_the_first_user_and_authenticate(tmp_path: Path) -> None:
@@ -29,7 +29,7 @@ def test_the_log_explains_how_to_create_the_first_user_and_authenticate(tmp_path
     (node,) = cluster
     shell = Shell(tmp_path, {"FASTKV_USER": "alice", "FASTKV_ENDPOINTS": node.endpoint})
     shell.type(ACTIVATE)
-    try:
+    with cluster:
         node.start()
         wait_for(node, NO_USERS)
         ((first, name),) = re.findall(r"`(fastkv user init) (NAME)`", node.log_text())
@@ -43,10 +43,8 @@ def test_the_log_explains_how_to_create_the_first_user_and_authenticate(tmp_path
         node.kill()
         before = len(node.log_text())
         node.start()
-        eventually(lambda: shell.type("fastkv get a").returncode == 3, within_s=60, what="it leads again")
+        eventually(lambda: shell.type("fastkv get a").returncode == 3, what="it leads again")
         assert NO_USERS not in node.log_text()[before:], "it has one in its log"
-    finally:
-        cluster.close()
 
 
 @pytest.mark.parametrize(
@@ -57,10 +55,8 @@ def test_a_file_that_names_no_user_is_reported_once(tmp_path: Path, content: str
     (tmp_path / "first").write_text(content)
     cluster = closed(tmp_path, tmp_path / "first")
     (node,) = cluster
-    try:
+    with cluster:
         node.start()
         wait_for(node, said)
         assert node.stop() == 0
         assert node.log_text().count(said) == 1
-    finally:
-        cluster.close()

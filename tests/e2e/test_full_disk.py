@@ -12,8 +12,11 @@ import pytest
 import redis
 
 import fastkv
+from tests.api.etcd.etcdctl import Etcdctl
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, etcdctl, fill_disk, on_small_disks
+from tests.e2e.capacity import MIB, fill_disk, on_small_disks
+from tests.framework.apis import APIS, Etcd
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, Node, eventually
 from tests.redis.queues.application import Application
 from tests.redis.queues.libraries import LIBRARIES, Library
@@ -26,7 +29,7 @@ JOB = os.urandom(20_000)
 
 def fill_queue(node: Node, key: str = "queue") -> int:
     """Push jobs until the node refuses, and return how many it took."""
-    with client(node) as connection:
+    with redis_client(node) as connection:
         for count in itertools.count(0, 10):
             try:
                 connection.rpush(key, *[JOB] * 10)
@@ -72,17 +75,17 @@ def crowd_out(*nodes: Node) -> None:
             fill_disk(node.data_path / "other")
         return all(node.metric("disk_full") and node.metric("wal_bytes") <= 8 * MIB for node in nodes)
 
-    eventually(filled, within_s=60, what="full disks")
+    eventually(filled, what="full disks")
 
 
 def resumes(cluster: Cluster) -> None:
     """Check that writes work again. A follower's small disk may count as full while it receives a backlog."""
     revision = max(node.metric("revision") for node in cluster)
-    eventually(lambda: all(node.metric("revision") >= revision for node in cluster), within_s=60, what="no backlog")
-    eventually(lambda: not any(node.problems() for node in cluster), within_s=60, what="room on the disks")
+    eventually(lambda: all(node.metric("revision") >= revision for node in cluster), what="no backlog")
+    eventually(lambda: not any(node.problems() for node in cluster), what="room on the disks")
     for node in cluster:
         assert node.put("resumed", "yes")[0] in (200, 201)
-        with client(node) as connection:
+        with redis_client(node) as connection:
             assert connection.set("resumed", "again")
 
 
@@ -90,8 +93,8 @@ def resumes(cluster: Cluster) -> None:
 def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
     with on_small_disks(tmp_path, [64 * MIB], etcd=True) as cluster:
         (node,) = cluster
-        with fastkv.connect(cluster.endpoints, timeout=60) as kv, client(node) as connection:
-            connection.mset(dict.fromkeys(["native", "http", "etcd", "script", "expiring", "txn"], "x"))
+        with fastkv.connect(cluster.endpoints, timeout=60) as kv, redis_client(node) as connection:
+            connection.mset(dict.fromkeys(["script", "expiring", *(api.__name__ for api in APIS)], "x"))
             lease = kv.grant(3600)
             connection.xgroup_create("events", "workers", id=0, mkstream=True)
             entry = connection.xadd("events", {"a": 1})
@@ -104,17 +107,18 @@ def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
         assert "the disk is full except for its reserve" in node.log_text()
         assert node.request("GET", "/readyz")[0] == 200
         assert node.metric("disk_full") == node.metric("server_refuses_writes") == 1
-        assert "NOSPACE" in etcdctl(node.etcd_port, "alarm", "list").stdout
-        assert node.put("more", "data")[0] == 507
-        assert "database space exceeded" in etcdctl(node.etcd_port, "put", "more", "data").stderr
-        assert "a copy of the store needs" in etcdctl(node.etcd_port, "defrag").stderr
+        assert "alarm:NOSPACE" in Etcdctl(cluster)("alarm list")
+        assert "a copy of the store needs" in Etcdctl(cluster).error("defrag")
+        for api in APIS:
+            with api(node) as client:
+                client.retry_s = 5
+                with pytest.raises(fastkv.QuotaExceeded if issubclass(api, Etcd) else fastkv.NoSpace):
+                    client.put("more", b"data")
+                assert client.delete(api.__name__)
 
-        assert node.request("DELETE", "/kv/http")[0] == 200
-        assert etcdctl(node.etcd_port, "del", "etcd").stdout.strip() == "1"
-        with fastkv.connect(cluster.endpoints, timeout=60) as kv, client(node) as connection:
+        with fastkv.connect(cluster.endpoints, timeout=60) as kv, redis_client(node) as connection:
             info = connection.info()
             assert (info["loading"], info["disk_full"], info["aof_last_write_status"]) == (0, 1, "err")
-            assert kv.delete("native")
             assert kv.keep_alive(lease)
             assert connection.eval("return redis.call('del', KEYS[1])", 1, "script") == 1
             assert connection.xreadgroup("workers", "me", {"events": ">"})
@@ -122,13 +126,13 @@ def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
             assert not connection.xreadgroup("workers", "new", {"events": ">"}, block=1)
             assert connection.execute_command("XDELEX", "events", "ACKED", "IDS", 1, entry) == [1]
             assert connection.pexpire("expiring", 1)
-            eventually(lambda: not kv.get("expiring"), within_s=60, what="the expiry")
+            eventually(lambda: not kv.get("expiring"), what="the expiry")
             assert connection.lpop("queue") == JOB
             assert run("snapshot", "save", str(tmp_path / "backup"), "--endpoints", node.endpoint).exit_code == 0
             assert connection.flushall()
         resumes(cluster)
         assert "writes have resumed" in node.log_text()
-        assert etcdctl(node.etcd_port, "alarm", "list").stdout == ""
+        assert Etcdctl(cluster)("alarm list") == []
 
 
 @pytest.mark.long
@@ -142,7 +146,7 @@ def test_filling_and_emptying_can_be_repeated(tmp_path: Path, nodes: int, kind: 
             else:
                 stays_full(cluster, partial(fill_queue, node))
             assert cluster.leader().metric("live_bytes") > DISK_BYTES / 5
-            with client(node) as connection:
+            with redis_client(node) as connection:
                 length = connection.llen("queue")
                 assert sum(len(jobs) for jobs in iter(lambda: connection.lpop("queue", 50), None)) == length
                 assert connection.flushall()
@@ -156,7 +160,7 @@ def test_a_half_emptied_store_takes_new_data(tmp_path: Path) -> None:
         (node,) = cluster
         for _ in range(5):
             stays_full(cluster, partial(fill_queue, node))
-            with client(node) as connection:
+            with redis_client(node) as connection:
                 assert node.metric("live_bytes") > DISK_BYTES / 3
                 for _ in range(connection.llen("queue") // 100):
                     connection.lpop("queue", 50)
@@ -168,7 +172,7 @@ def test_a_half_emptied_store_takes_new_data(tmp_path: Path) -> None:
 def test_another_program_fills_the_disk(tmp_path: Path, nodes: int, kind: str) -> None:
     with on_small_disks(tmp_path, [4 * DISK_BYTES] * nodes, kind=kind) as cluster:
         node = list(cluster)[-1]
-        with client(node) as connection:
+        with redis_client(node) as connection:
             for _ in range(200):
                 connection.rpush("queue", *[JOB] * 10)      # no checkpoint has this yet
         for restarts in (False, True):
@@ -179,7 +183,7 @@ def test_another_program_fills_the_disk(tmp_path: Path, nodes: int, kind: str) -
                     fill_disk(each.data_path / "other")
                 cluster.start()
             assert run("snapshot", "save", "-", "--endpoints", node.endpoint).exit_code == 0
-            with client(node) as connection:
+            with redis_client(node) as connection:
                 assert all(connection.lpop("queue") == JOB for _ in range(500))
         for each in cluster:
             (each.data_path / "other").unlink()
@@ -192,12 +196,12 @@ def test_a_follower_without_room_for_a_snapshot_does_not_stop_deletions(tmp_path
         stays_full(cluster, partial(fill_queue, cluster.leader()))
         away, other = cluster.followers()
         assert away.stop() == 0
-        with client(other) as connection:
+        with redis_client(other) as connection:
             for _ in range(connection.llen("queue") // 20):
                 connection.lpop("queue", 10)
             away.start()
             cluster.leader()
-            eventually(lambda: "cannot write the snapshot" in away.problems(), within_s=60, what="a failed transfer")
+            eventually(lambda: "cannot write the snapshot" in away.problems(), what="a failed transfer")
             while connection.lpop("queue", 10):
                 pass
         resumes(cluster)
@@ -209,7 +213,7 @@ def test_the_data_does_not_outgrow_the_smallest_disk(tmp_path: Path) -> None:
         large, _, small = cluster
         stays_full(cluster, lambda: fill_queue(large))
         assert "the disk is full on node-3" in large.problems()
-        with client(small) as connection:
+        with redis_client(small) as connection:
             assert connection.flushall()
         resumes(cluster)
 
@@ -219,18 +223,18 @@ def test_another_program_on_the_leaders_disk_does_not_stop_the_cluster(tmp_path:
     with on_small_disks(tmp_path, [DISK_BYTES * 4] * 3) as cluster:
         victim, (other, _) = cluster.leader(), cluster.followers()
         crowd_out(victim)
-        eventually(lambda: cluster.leader() is not victim and not other.problems(), within_s=60, what="another leader")
-        with client(other) as connection:
+        eventually(lambda: cluster.leader() is not victim and not other.problems(), what="another leader")
+        with redis_client(other) as connection:
             for _ in range(500):
                 connection.rpush("queue", *[JOB] * 10)
         (victim.data_path / "other").unlink()
-        eventually(lambda: victim.metric("live_bytes") > 5000 * len(JOB), within_s=60, what="the node to catch up")
+        eventually(lambda: victim.metric("live_bytes") > 5000 * len(JOB), what="the node to catch up")
         resumes(cluster)
 
 
 @pytest.mark.long
 def test_deleting_makes_room_on_a_disk_that_another_program_has_filled(tmp_path: Path) -> None:
-    with on_small_disks(tmp_path, [DISK_BYTES * 4]) as cluster, client(cluster.leader()) as connection:
+    with on_small_disks(tmp_path, [DISK_BYTES * 4]) as cluster, redis_client(cluster.leader()) as connection:
         (node,) = cluster
         for _ in range(500):
             connection.rpush("queue", *[JOB] * 10)
@@ -245,7 +249,7 @@ def test_a_member_with_a_larger_disk_joins_a_full_cluster(tmp_path: Path) -> Non
     with on_small_disks(tmp_path, [DISK_BYTES]) as cluster:
         (old,) = cluster
         stays_full(cluster, lambda: fill_queue(old))
-        with client(old) as connection:
+        with redis_client(old) as connection:
             length = connection.llen("queue")
         new = cluster.nodes["node-2"] = cluster.new_node("node-2")
         added = run("member", "add", "node-2", new.endpoint, f"127.0.0.1:{new.http_port}", "--endpoints", old.endpoint)
@@ -259,7 +263,7 @@ def test_a_member_with_a_larger_disk_joins_a_full_cluster(tmp_path: Path) -> Non
         del cluster.nodes["node-1"]
         old.exit_status()
         resumes(cluster)
-        with client(new) as connection:
+        with redis_client(new) as connection:
             assert connection.llen("queue") == length
 
 
@@ -277,7 +281,7 @@ def test_workers_that_start_late_drain_their_queue(tmp_path: Path, library: Libr
         if full == "disk":
             stays_full(cluster, lambda: fill_queue(node, "backlog"))
         else:
-            with client(node) as connection:
+            with redis_client(node) as connection:
                 connection.set("backlog", bytes(2 * MIB))
                 connection.config_set("maxmemory", "1mb")
                 with pytest.raises(redis.OutOfMemoryError):
@@ -299,7 +303,7 @@ def test_deleting_keys_on_every_page_of_a_full_disk(tmp_path: Path) -> None:
             while True:
                 connection.mset(dict.fromkeys(itertools.islice(keys, 2000), JOB[:300]))
 
-    with on_small_disks(tmp_path, [2 * DISK_BYTES]) as cluster, client(cluster.leader()) as connection:
+    with on_small_disks(tmp_path, [2 * DISK_BYTES]) as cluster, redis_client(cluster.leader()) as connection:
         stays_full(cluster, fill)
         count = connection.dbsize()
         scattered = [b"key/%07d" % number for number in range(0, count, 4)]

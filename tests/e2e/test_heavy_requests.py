@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import resource
 import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from itertools import islice
 
 import pytest
+import redis
 
 from fastkv.api.redis.replies import encode
 from fastkv.codec import MAX_STEPS
@@ -24,6 +27,15 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 CLIENTS = 9500
 WATCHES = 10_000
 ETCD_STEPS = 128
+TOO_LONG = "and the limit is"
+ENDLESS = "while true do end"
+WORST_SCRIPTS = {
+    "loop": ENDLESS,
+    "caught": "while true do pcall(function() while true do end end) end",
+    "find": "return string.find(string.rep('a', 3000), '.-.-.-.-.-b')",
+    "cjson": "local t = {1} for i = 1, 40 do t = {t, t} end return #cjson.encode(t)",
+    "reply": "local t = {1} for i = 1, 40 do t = {t, t} end return t",
+}
 
 
 @pytest.fixture(scope="module")
@@ -32,14 +44,24 @@ def cluster(tmp_path_factory):
         yield started
 
 
+@pytest.fixture(scope="module")
+def limited(tmp_path_factory):
+    """Start nodes with lower limits than the defaults, which `test_long_requests.py` uses."""
+    settings = {"limits": {"request_duration_ms": 1000, "request_memory_bytes": "256MiB"}}
+    with running_cluster(tmp_path_factory.mktemp("limited"), extra=FAST_ELECTIONS, settings=settings) as started:
+        yield started
+
+
 @contextmanager
 def same_term(cluster):
-    """Yield the leader."""
+    """Yield the leader. Check that all nodes then apply everything without an election, and delete the keys."""
     leader = cluster.leader()
     term = leader.metric("raft_term")
     yield leader
     assert leader.put("after", "value")[0] in (200, 201)
-    assert leader.metric("raft_term") == term
+    assert {(node.get("after")[0], node.metric("raft_term")) for node in cluster} == {(200, term)}
+    with redis_client(leader) as connection:
+        connection.flushall()
 
 
 def receive_until(connection, wanted):
@@ -141,8 +163,116 @@ def test_a_subscription_to_many_channels(cluster):
         receive_until(subscriber, b":100000\r\n")
 
 
+@pytest.mark.sample
 def test_clients_cannot_crowd_out_peers(tmp_path):
     """The clients send far more at once than the leader can serve within even the tests' longer election timeout."""
     with running_cluster(tmp_path) as cluster, same_term(cluster) as leader:
         done = runner.run(leader.endpoint, runner.Workload({"put": 1}), connections=50, depth=20_000, count=1_000_000)
         assert done["ok"] + done["errors"].get("OVERLOADED", 0) == 1_000_000
+
+
+def fill(connection, command, key, count):
+    for start in range(0, count, 5000):
+        connection.execute_command(command, key, *range(start, start + 5000))
+
+
+@pytest.mark.parametrize("name", WORST_SCRIPTS)
+@pytest.mark.alone
+def test_the_worst_scripts_change_nothing(limited, name):
+    with same_term(limited) as leader, redis_client(leader) as connection:
+        with pytest.raises(redis.ResponseError, match=TOO_LONG):
+            connection.eval("redis.call('set', 'k', 1) " + WORST_SCRIPTS[name], 0)
+        assert not connection.exists("k")
+
+
+@pytest.mark.alone
+def test_commands_on_a_million_elements(limited):
+    count = 1_000_000
+    with same_term(limited) as leader, redis_client(leader) as connection:
+        fill(connection, "sadd", "set", count)
+        fill(connection, "rpush", "list", count)
+        for command in ("sunionstore copy set set", "sort list store copy", "lrange list 0 -1", "smembers set"):
+            try:
+                reply = connection.execute_command(*command.split())
+            except redis.ResponseError as error:
+                assert TOO_LONG in str(error)  # noqa: PT017
+                assert not connection.exists("copy")
+            else:
+                assert (reply if isinstance(reply, int) else len(reply)) == count
+                connection.delete("copy")
+        assert connection.delete("set") == 1
+        connection.pexpire("list", 1)
+        eventually(lambda: connection.dbsize() == 0, what="the expiry")
+
+
+@pytest.mark.alone
+def test_the_largest_entry(limited):
+    script = "local v = string.rep('x', ARGV[1]) for i = 1, 24000 do redis.call('set', 'k' .. i, v) end"
+    with same_term(limited) as leader, redis_client(leader) as connection:
+        for nbytes in (int(4096 * 0.8**step) for step in range(20)):
+            try:
+                connection.eval(script, 0, nbytes)
+                break
+            except redis.ResponseError as error:
+                assert TOO_LONG in str(error)  # noqa: PT017
+                assert connection.dbsize() == 0
+        assert connection.dbsize() == 24_000
+
+
+@pytest.mark.parametrize(
+    ("mode", "command"), [("READWRITE", "eval"), ("READWRITE", "eval_ro"), ("READONLY", "eval_ro")]
+)
+@pytest.mark.alone
+def test_pipelines_of_the_longest_requests(limited, mode, command):
+    def run(node):
+        with redis_client(node) as connection:
+            pipeline = connection.pipeline(transaction=False).execute_command(mode)
+            for _ in range(2):
+                pipeline.execute_command(command, ENDLESS, 0)
+            return pipeline.execute(raise_on_error=False)[1:]
+
+    with same_term(limited), ThreadPoolExecutor(4) as pool:
+        for replies in pool.map(run, [limited.leader()] * 4):
+            assert [isinstance(reply, redis.RedisError) for reply in replies] == [True] * 2
+
+
+@pytest.mark.alone
+def test_queued_scripts_that_use_all_their_memory(tmp_path):
+    scripts = [
+        "local t = {} for i = 1, 1e9 do t[i] = i .. 'x' end",
+        "local t = {} for i = 1, 1e9 do t[i .. 'x'] = {} end",
+        "local t = {} for i = 1, 4e6 do t[i] = i end while true do table.concat(t) end",
+    ]
+    with (
+        running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster, same_term(cluster) as leader,
+        redis_client(leader) as connection, ThreadPoolExecutor(len(scripts)) as pool,
+    ):  # fmt: skip
+        for call in [pool.submit(connection.eval, script, 0) for script in scripts]:
+            assert TOO_LONG in str(call.exception())
+
+
+@pytest.mark.parametrize("command", ["eval", "eval_ro"])
+@pytest.mark.parametrize("at", ["leader", "followers"])
+@pytest.mark.alone
+def test_others_progress_among_the_longest_requests(limited, command, at):
+    stop, errors = threading.Event(), []
+    nodes = [limited.leader()] * 2 if at == "leader" else limited.followers()
+
+    def repeat(node):
+        with redis_client(node) as connection:
+            while not stop.is_set():
+                with pytest.raises(redis.ResponseError) as refused:
+                    connection.execute_command(command, ENDLESS, 0)
+                errors.append(str(refused.value))
+
+    with same_term(limited) as leader, redis_client(leader) as connection, ThreadPoolExecutor(len(nodes)) as pool:
+        running = [pool.submit(repeat, node) for node in nodes]
+        try:
+            eventually(lambda: errors, what="the first script")
+            for number in range(1, 3):
+                assert connection.incr("count") == number
+                assert connection.get("count") == b"%d" % number
+        finally:
+            stop.set()
+        for each in running:
+            each.result()

@@ -5,18 +5,17 @@ from __future__ import annotations
 import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from multiprocessing import get_context
 
 import pytest
 import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 import fastkv
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.watch_stream import WatchStream
 from tests.e2e.backup_helpers import new_cluster, restore, save
-from tests.e2e.scrape import Scrape
+from tests.framework.clients import redis_client
 from tests.framework.cluster import FAST_ELECTIONS, eventually, running_cluster
 from tests.storage.postgres.server import PASSWORD
 
@@ -26,6 +25,7 @@ COUNT = 500_000
 KEYS = [b"key/%06d" % number for number in range(COUNT)]
 LEASE_S = 2
 SPIN = "local n = 0 while true do n = n + 1 end"
+connect = partial(redis_client, socket_timeout=300)
 
 
 @pytest.fixture(scope="module")
@@ -34,12 +34,8 @@ def cluster(tmp_path_factory):
         yield nodes
 
 
-def connect(node):
-    return redis.Redis("127.0.0.1", node.raft_port, socket_timeout=300, retry=Retry(NoBackoff(), 0))
-
-
 def terms(cluster):
-    return {Scrape(node)["raft_term"] for node in cluster}
+    return {node.metric("raft_term") for node in cluster}
 
 
 @contextmanager
@@ -104,6 +100,7 @@ def test_a_redis_transaction(cluster):
         assert client.flushall()
 
 
+@pytest.mark.sample
 def test_fields_that_expire_during_a_request_and_a_keep_alive_stay_in_its_reply(tmp_path):
     fill = """for i = ARGV[1], ARGV[1] + 999 do
         redis.call('hset', 'h', -i, 'v')
@@ -209,7 +206,6 @@ def test_watchers_get_the_whole_revision(tmp_path):
 
 def test_a_backup_the_archive_and_a_restart_have_the_whole_revision(tmp_path):
     empty, full, archive, value = tmp_path / "empty", tmp_path / "full", tmp_path / "archive", bytes(64 << 20)
-    (tmp_path / "old").mkdir()
     extra = f'backup:\n  archive_dir: "{archive}"\n  archive_interval_s: 1\n'
     with running_cluster(tmp_path / "old", 1, extra=extra) as old, connect(node := old.leader()) as client:
         client.set("first", 1)

@@ -15,8 +15,10 @@ import pytest
 import redis
 
 import fastkv
+from tests.api.etcd.etcdctl import Etcdctl
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, etcdctl
+from tests.e2e.capacity import MIB
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
@@ -40,7 +42,7 @@ def cgroup(limit_bytes: int) -> Iterator[tuple[str, ...]]:
         (path / ("memory.swappiness" if is_v1 else "memory.swap.max")).write_text("0")
         yield "sh", "-c", f'echo $$ > {path}/cgroup.procs && exec "$@"', "sh"
     finally:
-        eventually(lambda: not (path / "cgroup.procs").read_text(), within_s=60, what="an empty cgroup")
+        eventually(lambda: not (path / "cgroup.procs").read_text(), what="an empty cgroup")
         path.rmdir()
 
 
@@ -70,18 +72,18 @@ def put_keys(cluster: Cluster, prefix: str, value_bytes: int, total_bytes: int, 
 
 def use_collections(node: Node, total_bytes: int) -> None:
     rng, job = random.Random(1), os.urandom(500)
-    with client(node) as connection:
+    with redis_client(node) as connection:
         for _ in range(total_bytes // (300 * len(job))):
             pipeline = connection.pipeline(transaction=False).rpush("queue", *[job] * 200)
             pipeline.hset(f"hash:{rng.randrange(50)}", mapping={rng.random(): job for _ in range(100)}).execute()
 
 
-def use_other_apis(node: Node, port: int) -> None:
+def use_other_apis(node: Node) -> None:
     for number in range(20):
         assert node.put(f"http/{number}", "x" * MIB)[0] == 201
         assert node.request("GET", "/kv?prefix=small/&limit=1000")[0] == 200
-        assert etcdctl(port, "put", f"etcd/{number}", "x" * 100_000).returncode == 0
-        assert etcdctl(port, "get", "--prefix", "small/", "--limit=2000").returncode == 0
+        assert Etcdctl([node])(f"put etcd/{number}", stdin="x" * 100_000) == ["OK"]
+        assert Etcdctl([node]).json("get --prefix small/ --limit=2000")["more"]
 
 
 @pytest.mark.long
@@ -98,7 +100,7 @@ def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mi
             for work in [
                 pool.submit(put_keys, cluster, "medium", 10_000, 4 * limit, clients=100),
                 pool.submit(use_collections, last, limit // 2),
-                pool.submit(use_other_apis, first, first.etcd_port),
+                pool.submit(use_other_apis, first),
             ]:
                 work.result()
         put_keys(cluster, "large", 2 * MIB, 5 * limit, clients=8)
@@ -111,7 +113,7 @@ def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mi
             assert sum(len(item.value) for item in kv.scan("medium/")) > 3.9 * limit
         assert run("snapshot", "save", str(tmp_path / "backup"), "--endpoints", first.endpoint).exit_code == 0
         (tmp_path / "backup").unlink()
-        with client(first, timeout_s=900) as connection:
+        with redis_client(first, socket_timeout=900) as connection:
             assert connection.flushall()
         assert run("defrag", "--endpoints", cluster.endpoints).exit_code == 0
         assert all(node.running for node in cluster)
@@ -150,7 +152,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
 
     with limited_cluster(tmp_path, 3, limit_mib * MIB) as cluster:
         node = cluster.followers()[0]
-        with client(node, timeout_s=300) as connection, fastkv.connect(node.endpoint, timeout=300) as kv:
+        with redis_client(node, socket_timeout=300) as connection, fastkv.connect(node.endpoint, timeout=300) as kv:
             for request in (commit, queue, run_script("redis.call('set', 'script/' .. i, '')")):
                 assert largest_permitted(request, 3 * min_keys) >= min_keys
             assert largest_permitted(run_script("redis.call('set', 'large/' .. i, ('v'):rep(2^20))"), 60) >= 12
@@ -161,7 +163,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
         node.kill()
         node.start()
         cluster.leader(within_s=300)
-        with client(node, timeout_s=300) as connection:
+        with redis_client(node, socket_timeout=300) as connection:
             assert connection.dbsize() == count
             assert connection.flushall()
         assert all(node.running for node in cluster)
@@ -171,7 +173,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
 def test_clients_that_do_not_read_are_disconnected_before_the_memory_runs_out(tmp_path: Path) -> None:
     with limited_cluster(tmp_path, 1, 256 * MIB) as cluster, ExitStack() as stack:
         (node,) = cluster
-        connection = stack.enter_context(client(node))
+        connection = stack.enter_context(redis_client(node))
         connection.set("large", bytes(MIB))
         for _ in range(300):
             lazy = stack.enter_context(socket.socket())
@@ -179,7 +181,7 @@ def test_clients_that_do_not_read_are_disconnected_before_the_memory_runs_out(tm
             lazy.connect(("127.0.0.1", node.raft_port))
             lazy.sendall(b"GET large\r\n" * 50)
             assert connection.ping()
-        eventually(lambda: node.metric("clients_evicted_total"), within_s=60, what="a disconnected client")
+        eventually(lambda: node.metric("clients_evicted_total"), what="a disconnected client")
         assert connection.strlen("large") == MIB
 
 

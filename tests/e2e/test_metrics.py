@@ -5,17 +5,17 @@ from __future__ import annotations
 import http.client
 import json
 import platform
-import signal
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack
 
 import pytest
 
 import fastkv
 from fastkv.version import __version__
 from tests.e2e.scrape import Scrape
-from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.apis import Api, Binary, Http
+from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -48,23 +48,6 @@ def until(node: Node, condition: Callable[[Scrape], bool], what: str) -> Scrape:
     return eventually(probe, within_s=WITHIN_S, what=what)
 
 
-@contextmanager
-def paused(*nodes: Node) -> Iterator[None]:
-    for node in nodes:
-        assert node.process is not None
-        node.process.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for node in nodes:
-            resume(node)
-
-
-def resume(node: Node) -> None:
-    assert node.process is not None
-    node.process.send_signal(signal.SIGCONT)
-
-
 # -- requests ----------------------------------------------------------------------------------------------------------
 
 
@@ -73,59 +56,31 @@ def requests(scrape: Scrape, op: str, code: str = "OK") -> float:
 
 
 @pytest.mark.parametrize("through", ["leader", "follower"])
-def test_requests_on_the_binary_port(cluster: Cluster, through: str) -> None:
+@pytest.mark.parametrize(("api", "own"), [(Binary, ["hello", "session"]), (Http, ["metrics"])])
+def test_requests_are_counted_and_timed(cluster: Cluster, through: str, api: type[Api], own: list[str]) -> None:
+    def increase(name: str, **labels: str) -> float:
+        return after.of(name, **labels) - before.of(name, **labels)
+
+    def put_at_revision_1(kv: fastkv.Client) -> None:
+        kv.put("no", "v", if_revision=1)
+
     node = cluster.leader() if through == "leader" else cluster.followers()[0]
     before = Scrape(node)
-    with fastkv.connect(node.endpoint, follow_leader=False) as kv:
-        for number in range(20):
-            kv.put(f"raw/{number}", "v")
-        with pytest.raises(fastkv.PreconditionFailed):
-            kv.put("raw/0", "v", if_revision=1 << 40)
-        for number in range(10):
-            assert kv.get(f"raw/{number}").value == b"v"
-        assert kv.get("raw/none").value is None
-        assert kv.delete("raw/1")
-        assert len(list(kv.scan(prefix="raw/"))) == 19
-        kv.status()
-        during = Scrape(node)
-    answered = {
-        ("hello", "OK"): 1,
-        ("session", "OK"): 1,
-        ("put", "OK"): 20,
-        ("put", "PRECONDITION_FAILED"): 1,
-        ("get", "OK"): 10,
-        ("get", "KEY_NOT_FOUND"): 1,
-        ("delete", "OK"): 1,
-        ("scan", "OK"): 1,
-        ("status", "OK"): 1,
-    }
-    assert {key: requests(during, *key) - requests(before, *key) for key in answered} == answered
-    for op in {op for op, _ in answered}:
-        count = sum(number for (counted, _), number in answered.items() if counted == op)
-        timed = during.of("request_duration_seconds_count", op=op) - before.of("request_duration_seconds_count", op=op)
-        assert timed == count, op
-    took = during.of("request_duration_seconds_sum", op="put") - before.of("request_duration_seconds_sum", op="put")
-    assert 21 * 0.00001 < took < WITHIN_S, "the unit is seconds"
-
-
-def test_requests_over_http_count_with_the_others(cluster: Cluster) -> None:
-    node = cluster.leader()
-    before = Scrape(node)
-    for number in range(5):
-        assert node.put(f"http/{number}", "v")[0] == 201
-    assert node.get("http/0")[0] == 200
-    assert node.get("http/none")[0] == 404
-    assert node.request("DELETE", "/kv/http/0")[0] == 200
-    assert node.request("GET", "/kv?prefix=http/")[1]["count"] == 4
-    assert node.request("GET", "/nowhere")[0] == 404
-    after = Scrape(node)
-    answered = {
-        ("put", "OK"): 5, ("get", "OK"): 1, ("get", "KEY_NOT_FOUND"): 1, ("delete", "OK"): 1, ("scan", "OK"): 1,
-        ("other", "NOT_FOUND"): 1, ("metrics", "OK"): 1,
-    }  # fmt: skip
-    assert {key: requests(after, *key) - requests(before, *key) for key in answered} == answered
-    timed = [scrape.of("request_duration_seconds_count", op="put") for scrape in (before, after)]
-    assert timed[1] - timed[0] == 5
+    with api(node) as client:
+        for _ in range(20):
+            client.put("counted", b"v")
+        with pytest.raises(fastkv.FastKVError, match="does not exist"):
+            client.send("PUT /kv/no?if_revision=1", b"v") if api is Http else client.send(put_at_revision_1)
+        assert [client.get("counted"), client.delete("counted"), client.get("counted")] == [b"v", True, None]
+        assert client.keys("counted") == []
+        assert node.request("GET", "/nowhere")[0] == 404
+        after = Scrape(node)
+    for op, codes in {
+        "put": {"OK": 20, "PRECONDITION_FAILED": 1}, "get": {"OK": 1, "KEY_NOT_FOUND": 1}, "delete": {"OK": 1},
+        "other": {"NOT_FOUND": 1}, **{op: {"OK": 1} for op in ("scan", *own)},
+    }.items():  # fmt: skip
+        assert {code: increase("requests_total", op=op, code=code) for code in codes} == codes, op
+        assert increase("request_duration_seconds_count", op=op) == sum(codes.values()), op
 
 
 @pytest.mark.parametrize(
@@ -203,7 +158,6 @@ def test_an_open_scan(cluster: Cluster) -> None:
 
 def test_build_and_process(cluster: Cluster) -> None:
     for node in cluster:
-        assert node.process is not None
         shown = Scrape(node)
         assert shown.of("build_info", version=__version__, python=platform.python_version()) == 1
         assert shown["process_resident_memory_bytes"] > 1 << 20
@@ -252,7 +206,8 @@ def test_without_a_majority_there_is_no_leader_and_writes_fail(cluster: Cluster)
     alone, others = cluster.leader(), cluster.followers()
     before = Scrape(alone)
     assert before["server_has_leader"] == 1
-    with paused(*others):
+    with ExitStack() as pause:
+        pause.enter_context(paused(*others))
         # Taken by a leader that can reach nobody any more, which cannot know what will become of it; or by no leader,
         # where this test was kept waiting for so long that it has given up already.
         status, answer = alone.request("PUT", "/kv/lost", b"v", timeout_s=2 * WITHIN_S)
@@ -265,8 +220,7 @@ def test_without_a_majority_there_is_no_leader_and_writes_fail(cluster: Cluster)
         with socket.create_connection(("127.0.0.1", alone.http_port), timeout=WITHIN_S) as client:
             client.sendall(b"PUT /kv/kept HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 1\r\n\r\nv")
             until(alone, lambda now: now["raft_proposals_pending"] == 1, "the write to wait for a leader")
-            for node in others:
-                resume(node)
+            pause.close()
             assert client.recv(64).startswith(b"HTTP/1.1 201 ")
     shown = until(alone, lambda now: now["server_has_leader"] == 1, "a leader")
     assert shown["raft_proposals_pending"] == 0

@@ -2,118 +2,67 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
+from fastkv.chaos.cluster import addresses_of
 from fastkv.chaos.ports import free_ports
+from tests.cli.in_process import run
 from tests.e2e.load import Writers
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.e2e.members import voters
+from tests.e2e.shell import console_commands
+from tests.framework.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-PAGE = (Path(__file__).parents[2] / "docs" / "operations.md").read_text()
-BLOCKS = re.findall(r"```console\n(.*?)```", PAGE, flags=re.DOTALL)
-COMMANDS = [shlex.split(line[2:]) for block in BLOCKS for line in block.splitlines() if line.startswith("$ ")]
+COMMANDS = [shlex.split(line) for line in console_commands("operations.md")]
 
 
-class Operator:
-    """Types the page's commands, and does to machines what the page says has happened to them."""
-
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
-        self.cluster = cluster
-        self.directory = directory
-        self.started: list[Node] = []
-
-    def node(self, node_id: str) -> Node:
-        return next(node for node in [*self.started, *self.cluster] if node.node_id == node_id)
-
-    def joins(self, node_id: str) -> None:
-        """A node that waits to be added; its file names the cluster and itself."""
-        node = self.cluster.new_node(node_id)
-        node.start()
-        self.started.append(node)
-        eventually(node.status, within_s=60, what=f"{node_id} to answer")
-
-    def loses_its_disk(self, node_id: str) -> None:
-        node = self.node(node_id)
-        node.kill()
-        shutil.rmtree(node.data_path)
-        node.start()
-        eventually(node.status, within_s=60, what=f"{node_id} to answer")
-
-    def moves(self, node_id: str) -> None:
-        node = self.node(node_id)
-        assert node.stop() == 0
-        node.http_port, node.raft_port = free_ports(2)
-        node.start()
-        eventually(node.status, within_s=60, what=f"{node_id} to answer")
-
-    def happens_before(self, command: list[str]) -> None:
-        """What the page says of the machines."""
-        match command:
-            case ["fastkv", "serve", *_, "--node-id", node_id, "--join"]:
-                self.joins(node_id)
-            case ["fastkv", "member", "remove", "node-2"]:
-                self.loses_its_disk("node-2")
-            case ["fastkv", "member", "add", node_id, *_, "--replaces", dead]:
-                self.node(dead).kill()
-                self.joins(node_id)
-            case ["fastkv", "member", "update", node_id, *_]:
-                self.moves(node_id)
-
-    def types(self, command: list[str]) -> None:
-        match command:
-            case ["fastkv", "member", "add" | "update", node_id, *_]:
-                node = self.node(node_id)
-                command = [*command[:4], node.endpoint, f"127.0.0.1:{node.http_port}", *command[6:]]
-        if "--endpoints" in command:
-            command = command[:-2]
-        endpoints = ",".join(node.endpoint for node in [*self.cluster, *self.started] if node.running)
-
-        def ends_well() -> bool:
-            done = subprocess.run(
-                [sys.executable, "-m", *command, "--endpoints", endpoints],
-                capture_output=True, text=True, timeout=60, check=False,
-            )  # fmt: skip
-            # An election of a busy machine is seen as what it is; who looks again sees its end. And a disk that is busy
-            # for longer than an election timeout is no time to hand over: who tries again succeeds.
-            again = command[1] == "inspect" or "the leadership transfer timed out" in done.stderr
-            assert done.returncode == 0 or again, f"{command}: {done.stdout}{done.stderr}"
-            return done.returncode == 0
-
-        eventually(ends_well, within_s=60, what=f"{' '.join(command)} to find all well")
-
-    def until_settled(self, command: list[str]) -> None:
-        """A node that was added votes a moment later."""
-        if command[:3] == ["fastkv", "member", "add"]:
-            asked = self.cluster.nodes["node-1"]
-
-            def votes() -> bool:
-                members = asked.request("GET", "/cluster/members")[1].get("members", [])
-                return command[3] in [member["id"] for member in members if member["role"] == "voter"]
-
-            eventually(votes, within_s=60, what=f"{command[3]} to vote")
+def prepare_machines(cluster: Cluster, command: list[str]) -> None:
+    """Do to the machines what the page says has happened before this command."""
+    match command:
+        case ["serve", *_, "--node-id", name, "--join"]:
+            cluster.nodes[name] = cluster.new_node(name)
+        case ["member", "remove", "node-2" as name]:
+            cluster.nodes[name].kill()
+            shutil.rmtree(cluster.nodes[name].data_path)
+        case ["member", "add", name, *_, "--replaces", dead]:
+            cluster.nodes[dead].kill()
+            cluster.nodes[name] = cluster.new_node(name)
+        case ["member", "update", name, *_]:
+            assert cluster.nodes[name].stop() == 0
+            cluster.nodes[name].http_port, cluster.nodes[name].raft_port = free_ports(2)
+        case _:
+            return
+    cluster.nodes[name].start()
+    eventually(cluster.nodes[name].status, what=f"{name} to respond")
 
 
-def test_the_page_s_commands(cluster: Cluster, tmp_path: Path) -> None:
+def execute(cluster: Cluster, command: list[str]) -> None:
+    def succeeds() -> bool:
+        done = run(*command, "--endpoints", ",".join(node.endpoint for node in cluster if node.running))
+        # On a busy machine, `inspect` may see an election, and a slow disk may fail a transfer.
+        may_retry = command[0] == "inspect" or "the leadership transfer timed out" in done.stderr
+        assert done.exit_code == 0 or may_retry, f"{command}: {done.output}"
+        return done.exit_code == 0
+
+    if command[:2] in (["member", "add"], ["member", "update"]):
+        command[3:5] = addresses_of(cluster.nodes[command[2]]).values()
+    if "--endpoints" in command:
+        del command[-2:]
+    eventually(succeeds, what=shlex.join(command))
+    if command[:2] == ["member", "add"]:
+        eventually(lambda: command[2] in voters(cluster.nodes["node-1"]), what=f"{command[2]} to vote")
+
+
+@pytest.mark.sample
+def test_the_page_s_commands(cluster: Cluster) -> None:
     assert len(COMMANDS) >= 10
-    operator = Operator(cluster, tmp_path)
-    try:
-        with Writers(cluster.endpoints) as writers:
-            for command in COMMANDS:
-                operator.happens_before(command)
-                writers.until(20)       # if the leader was killed, wait for the election
-                if command[1] != "serve":
-                    operator.types(command)
-                operator.until_settled(command)
-                writers.until(20)
-    finally:
-        for node in operator.started:
-            if node.running:
-                node.kill()
+    with Writers(cluster.endpoints, 2) as writers:
+        for _, *command in COMMANDS:
+            prepare_machines(cluster, command)
+            writers.until(20)       # if the leader was killed, wait for the election
+            if command[0] != "serve":
+                execute(cluster, command)

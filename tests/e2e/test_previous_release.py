@@ -14,11 +14,10 @@ import redis
 import fastkv
 from fastkv._core.codes import Status
 from fastkv.version import PROTOCOL_VERSION
-from tests.e2e.leadership import transfer_leadership
 from tests.e2e.load import Writers
 from tests.e2e.members import kill_and_outrun
 from tests.e2e.redis_collections import fill, raw_redis
-from tests.e2e.versions import cluster_versions, until_agreed
+from tests.e2e.versions import cluster_versions
 from tests.faults.stale_reads import StaleReadChecker
 from tests.fixtures import checkouts, features, redis_state
 from tests.fixtures.release import SMALL, digest, unpack
@@ -51,25 +50,17 @@ def previous(release: Release) -> Path:
 @pytest.fixture
 def cluster(tmp_path: Path, previous: Path, release: Release) -> Iterator[Cluster]:
     """Three nodes of the previous release."""
-    cluster = Cluster(tmp_path, 3, extra=SMALL)
-    try:
+    with Cluster(tmp_path, 3, extra=SMALL) as cluster:
         for node in cluster:
             checkouts.start(node, previous)
         for node in cluster:
             features.wait_for_version(node, release.version)
         yield cluster
-    finally:
-        cluster.close()
-
-
-def metric(node: Node, name: str) -> float:
-    lines = node.request("GET", "/metrics")[1].decode().splitlines()
-    return next(float(line.split()[-1]) for line in lines if line.startswith(f"fastkv_{name} "))
 
 
 def wait_until_caught_up(cluster: Cluster, node: Node) -> None:
-    applied = cluster.leader(within_s=WITHIN_S).request("GET", "/health")[1]["applied_index"]
-    eventually(lambda: node.request("GET", "/health")[1]["applied_index"] >= applied, within_s=WITHIN_S, what="the log")
+    applied = cluster.leader(within_s=WITHIN_S).health()["applied_index"]
+    eventually(lambda: node.health()["applied_index"] >= applied, within_s=WITHIN_S, what="the log")
 
 
 def replace(cluster: Cluster, node: Node, writers: Writers, checkout: Path | None, *, pin: int = 0) -> None:
@@ -115,12 +106,12 @@ def test_an_earlier_leader_edits_ordered_hashes_and_refuses_conditional_writes(c
     new.stop()
     new.start()
     fields = [b"%d" % number for number in range(400)]
-    transfer_leadership(cluster, new)
+    cluster.transfer_leadership(new)
     with raw_redis(new) as call, raw_redis(old) as call_old:
         for size in (5, 400):
             call("HSET", size, *(word for field in fields[:size] for word in (field, "v")))
         call("SET", "lock", "mine")
-        transfer_leadership(cluster, old)
+        cluster.transfer_leadership(old)
         for command in (
             "SET lock x IFEQ get", "SET lock x IFNE xx", "DELEX lock IFEQ x", "DELIFEQ lock x", "MSETEX 1 lock x",
             "HSETEX 5 NX FIELDS 1 a b",
@@ -134,12 +125,12 @@ def test_an_earlier_leader_edits_ordered_hashes_and_refuses_conditional_writes(c
             for edit in (["HDEL", size, 0], ["HSET", size, "a", "v"], ["HSET", size, "b", "v"]):
                 call(*edit)
                 assert sorted(call("HKEYS", size)) == sorted(call_old("HKEYS", size))
-        transfer_leadership(cluster, new)
+        cluster.transfer_leadership(new)
         for size in (5, 400):
             before = call("HKEYS", size)
             call("HSET", size, "last", "v")
             assert call("HKEYS", size) == [*before, b"last"]
-    until_agreed(cluster)
+    cluster.wait_until_equal()
 
 
 def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(
@@ -150,7 +141,7 @@ def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(
     state = features.describe(first, release.version)
 
     def check_state() -> None:
-        until_agreed(cluster)
+        cluster.wait_until_equal()
         for node in cluster:
             assert features.describe(node, release.version) == state
             features.check_deletions(node, deletions)
@@ -159,7 +150,7 @@ def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(
         replace(cluster, first, writers, None, pin=release.version)
         replace(cluster, second, writers, None)
         for leader in (second, third):
-            transfer_leadership(cluster, leader)
+            cluster.transfer_leadership(leader)
             use_what_version_9_changes(cluster)
             if release.version >= 8:        # the earlier release needs the index of even a small sorted set
                 with raw_redis(third) as call:
@@ -192,7 +183,7 @@ def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(
     if release.version < 7:
         assert {status for status, _ in features.read_records(first, features.EXTENDED_KEYS)} == {Status.KEY_NOT_FOUND}
     assert features.write_extended_keys(first) == {Status.OK}
-    until_agreed(cluster)
+    cluster.wait_until_equal()
     for node in cluster:
         assert {status for status, _ in features.read_records(node, features.EXTENDED_KEYS)} == {Status.OK}
 
@@ -206,11 +197,11 @@ def test_snapshots_and_large_values_pass_between_the_releases(
     kill_and_outrun(cluster, first)
     first.start()                   # both possible sources run the previous release
     wait_until_caught_up(cluster, first)
-    assert metric(first, "snapshots_installed_total") >= 1
+    assert first.metric("snapshots_installed_total") >= 1
 
     assert second.stop() == 0
     second.start()
-    transfer_leadership(cluster, old)
+    cluster.transfer_leadership(old)
     value = os.urandom(4 << 20)
     with (
         Writers(first.endpoint, count=2, exactly_once=False, follow_leader=False) as writers,
@@ -224,8 +215,8 @@ def test_snapshots_and_large_values_pass_between_the_releases(
     kill_and_outrun(cluster, old)
     checkouts.start(old, previous)  # both possible sources run this release
     wait_until_caught_up(cluster, old)
-    assert metric(old, "snapshots_installed_total") >= 1
-    until_agreed(cluster)
+    assert old.metric("snapshots_installed_total") >= 1
+    cluster.wait_until_equal()
     for node in cluster:
         assert features.describe(node, release.version) == state
         features.check_deletions(node, deletions)
@@ -246,10 +237,10 @@ def test_readiness_guides_an_upgrade_from_0_4_with_lease_reads(tmp_path: Path) -
                 eventually(node.listens, within_s=WITHIN_S, what="the HTTP port")
                 eventually(lambda node=node: node.request("GET", "/readyz")[0] == 200, within_s=WITHIN_S, what="ready")
                 for leader in (node, list(cluster)[-1]):
-                    transfer_leadership(cluster, leader)
+                    cluster.transfer_leadership(leader)
                     reads.until(20)
         assert reads.stale == []
-        until_agreed(cluster)
+        cluster.wait_until_equal()
 
 
 def test_release_0_4_reads_and_writes_consumers_with_an_active_time(tmp_path: Path) -> None:
@@ -260,17 +251,17 @@ def test_release_0_4_reads_and_writes_consumers_with_an_active_time(tmp_path: Pa
         new.start()
         features.wait_for_version(cluster.leader(), 9)
         with raw_redis(old) as old_call, raw_redis(new) as call:
-            transfer_leadership(cluster, new)
+            cluster.transfer_leadership(new)
             redis_state.fill_stream(call)
             assert old_call("XREADGROUP", "GROUP", "g", "blocked", "BLOCK", 1, "STREAMS", "stream", ">") is None
             consumers = [each[1:4:2] for each in old_call("XINFO", "CONSUMERS", "stream", "g")]
             assert consumers == [[b"blocked", 0], [b"busy", 1], [b"idle", 0]]
             assert old_call("DUMP", "stream") == call("DUMP", "stream")
-            transfer_leadership(cluster, old)
+            cluster.transfer_leadership(old)
             assert call("XGROUP", "DELCONSUMER", "stream", "g", "blocked") == 0
             assert call("XCLAIM", "stream", "g", "busy", 0, 1, "JUSTID") == [b"1-0"]
             redis_state.check_stream(call)
-        until_agreed(cluster)
+        cluster.wait_until_equal()
 
 
 @pytest.mark.sample

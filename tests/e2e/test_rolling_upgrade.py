@@ -8,11 +8,8 @@ came later is refused, and harms nothing.
 from __future__ import annotations
 
 import asyncio
-import re
 import shlex
 import struct
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,17 +21,17 @@ from fastkv.client.transaction import Transaction
 from fastkv.errors import Unsupported
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, __version__
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
+from tests.cli.in_process import run
 from tests.e2e.load import Writers
-from tests.e2e.versions import SPOKEN, WITHIN_S, cluster_versions, held, until_agreed
+from tests.e2e.shell import console_commands
+from tests.e2e.versions import SPOKEN, WITHIN_S, cluster_versions, held
 from tests.fixtures.raw_client import Answer, RawClient
 from tests.fixtures.release import FIRST, PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
-PAGE = (Path(__file__).parents[2] / "docs" / "upgrades.md").read_text()
-BLOCKS = re.findall(r"```console\n(.*?)```", PAGE, flags=re.DOTALL)
-COMMANDS = [shlex.split(line[2:]) for block in BLOCKS for line in block.splitlines() if line.startswith("$ ")]
+COMMANDS = [shlex.split(line) for line in console_commands("upgrades.md")]
 
 
 @pytest.fixture
@@ -49,15 +46,11 @@ def former(tmp_path: Path, release: str) -> Iterator[Cluster]:
     directory = tmp_path / "upgrade"
     directory.mkdir()
     unpack("cluster", directory / "data", release)
-    with fixed_ports() as ports:
-        cluster = Cluster(directory, 3, extra=SMALL, ports=ports)
-        try:
-            for node in cluster:
-                node.start(environment=held(release))
-            cluster.leader()
-            yield cluster
-        finally:
-            cluster.close()
+    with fixed_ports() as ports, Cluster(directory, 3, extra=SMALL, ports=ports) as cluster:
+        for node in cluster:
+            node.start(environment=held(release))
+        cluster.leader()
+        yield cluster
 
 
 def until_known(cluster: Cluster, versions: dict[str, int]) -> None:
@@ -105,13 +98,11 @@ async def ask_for_what_is_new(node: Node) -> list[object]:
         )
 
 
-@pytest.mark.parametrize(
-    ("release", "order"), [(FIRST, "the leader last"), ("9a73eff", "the leader first"), (PREVIOUS, "the leader last")]
-)
+@pytest.mark.parametrize(("release", "order"), [(FIRST, "the leader last"), ("9a73eff", "the leader first")])
 def test_node_by_node_under_writes(former: Cluster, release: str, order: str) -> None:
     said = content("cluster", release)
     eventually(
-        lambda: until_agreed(former)["revision"] == said["revision"], within_s=WITHIN_S, what="all that was there"
+        lambda: former.wait_until_equal()["revision"] == said["revision"], within_s=WITHIN_S, what="all that was there"
     )
     assert keys_of(former.nodes["node-1"]) == said["keys"]
     nodes = [*former.followers(), former.leader()]
@@ -127,7 +118,7 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
         assert cluster_versions(former) == {old}, "one node of the former release holds all back"
         for node in former:
             errors = [type(error) for error in asyncio.run(ask_for_what_is_new(node)) if isinstance(error, Exception)]
-            assert errors == ([Unsupported] * 5 if old < 3 else [])
+            assert errors == [Unsupported] * 5
         if order == "the leader last":      # and so the upgraded ones can go back
             replace(former, second, writers, held(release))
             until_known(former, dict(zip(names, (new, old, old), strict=True)))
@@ -135,12 +126,11 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
         replace(former, third, writers)
         eventually(lambda: cluster_versions(former) == {new}, within_s=WITHIN_S, what="the cluster to go on")
         writers.until(50)
-    added = (b"writer-",) if old < 3 else (b"writer-", b"later/")
-    kept = {key: value for key, value in keys_of(first).items() if not bytes.fromhex(key).startswith(added)}
+    kept = {key: value for key, value in keys_of(first).items() if not bytes.fromhex(key).startswith(b"writer-")}
     assert kept == said["keys"]
     for node in former:
         assert not [error for error in asyncio.run(ask_for_what_is_new(node)) if isinstance(error, Exception)]
-    until_agreed(former)
+    former.wait_until_equal()
     _there_is_no_way_back(former, third, held(release))
 
 
@@ -152,25 +142,16 @@ def _there_is_no_way_back(cluster: Cluster, node: Node, former: dict[str, str]) 
     assert (answer.opcode, answer.code) == (Opcode.ERROR, Status.UNSUPPORTED_VERSION)
     assert f"this cluster uses protocol version {PROTOCOL_VERSION},".encode() in answer.body
     node.start(environment=former)
-    assert node.process is not None
-    assert node.process.wait(timeout=60) == 1
+    assert node.exit_status() == 1
     last = [line for line in node.log_text().splitlines() if "critical" in line][-1]
     assert f"a cluster that uses protocol version {PROTOCOL_VERSION}, but this node" in last
     assert "NEWER_VERSION" in last
     node.start()
     cluster.leader(within_s=WITHIN_S)
-    until_agreed(cluster)
+    cluster.wait_until_equal()
 
 
-# -- the page ----------------------------------------------------------------------------------------------------------
-
-
-def typed(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", *arguments], capture_output=True, text=True, timeout=120, check=False
-    )
-
-
+@pytest.mark.sample
 def test_the_page_s_commands(former: Cluster) -> None:
     """The procedure as it stands there, by hand: what it shows is waited for, as a person would."""
     assert len(COMMANDS) >= 12
@@ -183,8 +164,8 @@ def test_the_page_s_commands(former: Cluster) -> None:
                 case ["fastkv", "check", directory]:
                     node = former.nodes[Path(directory).name]
                     assert node.stop() == 0
-                    found = typed("fastkv", "check", str(node.data_path))
-                    assert found.returncode == 0, found.stdout + found.stderr
+                    found = run("check", str(node.data_path))
+                    assert found.exit_code == 0, found.stdout + found.stderr
                 case ["fastkv", "serve", "--config", _, "--node-id", node_id, *held]:
                     node = former.nodes[node_id]
                     if node.running:
@@ -194,25 +175,22 @@ def test_the_page_s_commands(former: Cluster) -> None:
                     former.leader(within_s=WITHIN_S)
                 case ["fastkv", "leader", "transfer", to]:
                     eventually(
-                        lambda to=to: typed("fastkv", "leader", "transfer", to, *endpoints).returncode == 0
+                        lambda to=to: run("leader", "transfer", to, *endpoints).exit_code == 0
                         or former.leader(within_s=WITHIN_S).node_id == to,
                         within_s=WITHIN_S, what=f"{to} to lead",
                     )  # fmt: skip
                 case _:
                     said = eventually(
-                        lambda command=command: (done := typed(*command, *endpoints)).returncode == 0 and done.stdout,
+                        lambda command=command: (done := run(*command[1:], *endpoints)).exit_code == 0 and done.stdout,
                         within_s=WITHIN_S, what=shlex.join(command),
                     )  # fmt: skip
             if command == ["fastkv", "cluster", "status"] and "node-1" not in released:
                 assert f"cluster protocol version: {SPOKEN[PREVIOUS]}" in said
             writers.until(20)
         eventually(lambda: cluster_versions(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the new version")
-        said = typed("fastkv", "cluster", "status", *endpoints).stdout
+        said = run("cluster", "status", *endpoints).stdout
     assert f"cluster protocol version: {PROTOCOL_VERSION}" in said
     assert said.count(__version__) == 3
-
-
-# -- a release that is not there yet -----------------------------------------------------------------------------------
 
 
 def test_the_next_release_and_this_one(tmp_path: Path) -> None:

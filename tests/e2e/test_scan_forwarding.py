@@ -5,41 +5,31 @@ from __future__ import annotations
 import asyncio
 import http.client
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from itertools import cycle
 from urllib.parse import quote
 
 import fastkv
+from fastkv.chaos.ports import free_ports
 from tests.framework.cluster import Cluster, Node
+from tests.framework.network import Network
 
 KEYS = 3500
 
 
-@asynccontextmanager
-async def balancer(cluster: Cluster) -> AsyncIterator[str]:
-    """An address that leads to the nodes in turn, a connection each."""
-    ports = cycle(node.raft_port for node in cluster)
-    pipes = []
+class Balancer(Network):
+    """Connects each client to the next node."""
 
-    async def pass_on(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
-        while data := await source.read(1 << 16):
-            target.write(data)
-            await target.drain()
-        target.close()
+    def __init__(self, port: int, cluster: Cluster) -> None:
+        super().__init__({"node": (port, 0)})
+        self._routes = cycle((port, node.raft_port) for node in cluster)
 
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        from_node, to_node = await asyncio.open_connection("127.0.0.1", next(ports))
-        pipes.append(asyncio.gather(pass_on(reader, to_node), pass_on(from_node, writer), return_exceptions=True))
-
-    server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    async with server:
-        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        await asyncio.gather(*pipes)
+    async def connect(self, node: str):
+        self._nodes[node] = next(self._routes)
+        return await super().connect(node)
 
 
-async def through_a_balancer(cluster: Cluster) -> None:
-    async with balancer(cluster) as address, fastkv.AsyncClient(address) as kv:
+async def through_a_balancer(address: str) -> None:
+    async with fastkv.AsyncClient(address) as kv:
         await kv.put_many({f"k{number:04}": "v" for number in range(KEYS)})
         for _ in range(6):
             scan = kv.scan("k")
@@ -79,7 +69,8 @@ def next_change(node: Node, heard: int) -> dict[str, object]:
 
 def test_pages_may_be_requested_from_any_node(cluster: Cluster) -> None:
     leader = cluster.leader()
-    asyncio.run(through_a_balancer(cluster))
+    with Balancer(port := free_ports(1)[0], cluster):
+        asyncio.run(through_a_balancer(f"127.0.0.1:{port}"))
     asyncio.run(beside_first_pages(leader.endpoint))
 
     nodes = cycle(cluster)

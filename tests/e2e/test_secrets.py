@@ -84,4 +84,5 @@ def test_no_report_and_no_log_has_a_secret(node):
     text = f"{reports} {node.log_text()}"
     assert all(expected in text for expected in ("/kv/misplaced?", "AUTH (redacted)", "etcd_authenticate"))
     leaks = [word for word in text.split() for secret in (SECRET, BASIC, token) if secret.lower() in word.lower()]
+    assert "$argon2" not in text
     assert not leaks

@@ -12,18 +12,12 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from tests.e2e.shell import ACTIVATE, Shell
+from tests.e2e.shell import ACTIVATE, Shell, console_commands
 from tests.framework.cluster import TOLERANT_ELECTION_MS, Cluster, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(120)]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
-CONSOLE = [
-    line[2:]
-    for block in re.findall(r"```console\n(.*?)```", PAGE, flags=re.DOTALL)
-    for line in block.splitlines()
-    if line.startswith("$ ")
-]
 (SETTINGS,) = re.findall(r"```yaml\n(.*?)```", PAGE, flags=re.DOTALL)
 (RECOVERY,) = re.findall(r"```bash\n(.*?)```", PAGE, flags=re.DOTALL)
 PASSWORD = "correct horse"
@@ -35,7 +29,7 @@ def test_from_nothing_to_a_closed_cluster(tmp_path: Path) -> None:
         shell = Shell(tmp_path, {"FASTKV_PASSWORD": PASSWORD})
         shell.type(ACTIVATE)
         cluster.config.write_text(localize(SETTINGS, cluster, "node-1"))
-        for command in CONSOLE:
+        for command in console_commands("security.md"):
             if command.startswith("fastkv config check"):
                 copy_certificates(cluster)
             if command.startswith("fastkv serve"):

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.scrape import metric
 from tests.framework.cluster import Cluster, Node, eventually
 from tests.framework.security import running_secure_cluster
 
@@ -41,11 +40,10 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]
 def stall(*nodes: Node) -> None:
     """Stall the nodes, and wait until each has recovered and reports the stall."""
     name = "event_loop_stall_seconds_sum"
-    before = {node: metric(node, name) for node in nodes}
+    before = {node: node.metric(name) for node in nodes}
     for node in nodes:
-        assert node.process is not None
         node.process.send_signal(signal.SIGUSR1)
-    eventually(lambda: all(metric(node, name) > before[node] + 2.5 for node in nodes), within_s=60, what="the stall")
+    eventually(lambda: all(node.metric(name) > before[node] + 2.5 for node in nodes), what="the stall")
 
 
 @pytest.mark.parametrize(
@@ -55,16 +53,15 @@ def stall(*nodes: Node) -> None:
 )
 def test_a_stall_of_the_leader_or_of_all_followers_causes_no_election(cluster: Cluster) -> None:
     leader = cluster.leader()
-    term = metric(leader, "raft_term")
+    term = leader.metric("raft_term")
     stall(leader)
     stall(*cluster.followers())
     assert leader.put("key", "value")[0] in (200, 201)
-    assert [metric(node, "raft_term") for node in cluster] == [term] * 3
+    assert [node.metric("raft_term") for node in cluster] == [term] * 3
 
 
 @pytest.mark.parametrize("cluster", [(False, 1500)], ids=["plain"], indirect=True)
 def test_a_stuck_leader_is_replaced(cluster: Cluster) -> None:
     leader, followers = cluster.leader(), cluster.followers()
-    assert leader.process is not None
     leader.process.send_signal(signal.SIGUSR2)
     assert cluster.leader(among=followers).put("key", "value")[0] in (200, 201)

@@ -6,14 +6,13 @@ The disk is a 32 MiB file system on a loop device, so that ENOSPC comes from the
 from __future__ import annotations
 
 import json
-import os
-import shutil
-import subprocess
+import resource
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.e2e.capacity import mounted
 from tests.faults.crash_points import SETTINGS, Receiver, cluster_in
 from tests.faults.journal import DEADLINE_S, Journal, settled
 from tests.framework.cluster import Cluster, Node, eventually
@@ -27,27 +26,10 @@ ROOM_BYTES = 400_000
 BIG_MEMTABLE = SETTINGS.replace("memtable_bytes: 65536", "memtable_bytes: 1048576")
 
 
-def run(*command: str) -> None:
-    subprocess.run(command, check=True, capture_output=True, text=True, timeout=60)
-
-
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
-    """A small disk of its own."""
-    missing = [tool for tool in ("mount", "umount", "mkfs.ext4") if shutil.which(tool) is None]
-    if os.geteuid() != 0 or missing:
-        pytest.skip(f"a full disk is NOT tested: only root can mount one, with {', '.join(missing) or 'mount'}")
-    backing, mounted = tmp_path / "disk.img", tmp_path / "disk"
-    backing.write_bytes(b"")
-    os.truncate(backing, DISK_BYTES)
-    mounted.mkdir()
-    try:
-        run("mkfs.ext4", "-q", "-m", "0", str(backing))
-        run("mount", "-o", "loop", str(backing), str(mounted))
-    except subprocess.CalledProcessError as error:
-        pytest.skip(f"a full disk is NOT tested, no loop device can be mounted here: {error.stderr.strip()}")
-    yield mounted
-    run("umount", str(mounted))
+    with mounted(tmp_path / "disk", DISK_BYTES, "ext4"):
+        yield tmp_path / "disk"
 
 
 def fill(path: Path) -> None:
@@ -172,7 +154,7 @@ def test_a_limit_on_the_size_of_files_is_a_full_disk(tmp_path: Path) -> None:
         cluster.leader(within_s=DEADLINE_S)
         eventually(lambda: refused(node, journal), within_s=DEADLINE_S, what="a write that is refused")
         reads_continue(node, journal)
-        run("prlimit", f"--pid={node.process.pid}", "--fsize=unlimited:unlimited")
+        resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
         journal.check_and_write(node)
         assert node.stop() == 0
         node.start()

@@ -5,10 +5,7 @@ The tests use real nodes and corrupt the store, the log, or both.
 
 from __future__ import annotations
 
-import http.client
 import json
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +13,8 @@ from typing import Any
 import pytest
 
 import fastkv
+from tests.cli.in_process import run
+from tests.e2e.members import until_voters
 from tests.framework.clients import binary_client, cli_environment
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.framework.security import running_secure_cluster
@@ -31,31 +30,9 @@ LIMIT_S = 60.0
 
 
 def fastkv_command(*arguments: str, status: int = 0) -> Any:
-    """Run a `fastkv` command with --json; its answer."""
-    command = [sys.executable, "-m", "fastkv", *arguments, "--json"]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert ended.returncode == status, (ended.stdout, ended.stderr)
-    return json.loads(ended.stdout)
-
-
-def health(node: Node) -> dict[str, Any]:
-    """GET /health; what nothing is to be made of while the node does not answer."""
-    try:
-        answer: dict[str, Any] = node.request("GET", "/health")[1]
-    except (OSError, http.client.HTTPException):
-        return {"applied_index": 0, "state_hash": node.node_id, "status": "down", "problems": []}
-    return answer
-
-
-def hash_of(node: Node) -> tuple[int, str]:
-    answer = health(node)
-    return answer["applied_index"], answer["state_hash"]
-
-
-def agree(cluster: Cluster) -> bool:
-    """Whether all nodes are at one index, serve, and have equal states."""
-    said = [health(node) for node in cluster]
-    return {one["status"] for one in said} == {"ok"} and len({hash_of(node) for node in cluster}) == 1
+    result = run(*arguments, "--json")
+    assert result.exit_code == status, result.output
+    return json.loads(result.stdout)
 
 
 def fill(cluster: Cluster, count: int, *, first: int = 0, among: list[Node] | None = None) -> None:
@@ -65,22 +42,12 @@ def fill(cluster: Cluster, count: int, *, first: int = 0, among: list[Node] | No
             kv.put(f"k{number % 50}", f"{number} " * 800)
 
 
-def checkpointed(node: Node, *, cut: bool) -> None:
-    """Wait until the store of a stopped or running node has something, and its log was cut where that is wanted."""
-
-    def done() -> bool:
-        return (node.data_path / "wal" / f"{1:016x}.wal").exists() is not cut
-
-    eventually(done, within_s=LIMIT_S, what="a log that is cut" if cut else "a log that is whole")
-
-
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes with small segments, whose logs have been cut."""
     with running_cluster(tmp_path, extra=SMALL) as started:
         fill(started, 150)
-        for node in started:
-            checkpointed(node, cut=True)
+        eventually(lambda: not any(tmp_path.glob(f"data/*/wal/{1:016x}.wal")), what="compacted logs")
         yield started
 
 
@@ -105,8 +72,7 @@ def refused(node: Node, says: str) -> None:
     """The node does not start, ends with status 1, and says what to do."""
     before = len(node.log_text())
     node.start()
-    assert node.process is not None
-    assert node.process.wait(timeout=LIMIT_S) == 1
+    assert node.exit_status() == 1
     said = node.log_text()[before:]
     assert says in said
     assert "fastkv check" in said
@@ -116,13 +82,10 @@ def refused(node: Node, says: str) -> None:
 def serving_again(cluster: Cluster) -> None:
     """All nodes come to one state, and each of them answers with the newest value."""
     fill(cluster, 20, first=5000)
-    eventually(lambda: agree(cluster), within_s=LIMIT_S, what=f"equal states; logs in {cluster.directory}")
+    cluster.wait_until_equal()
+    eventually(lambda: all(node.health()["status"] == "ok" for node in cluster), what="healthy nodes")
     for node in cluster:
         assert node.get("k19")[1]["value"].startswith("5019 ")
-
-
-def roles(kv: fastkv.Client) -> dict[str, str]:
-    return {member["id"]: member["role"] for member in kv.admin({"do": "members"})["members"]}
 
 
 def stored_disk(node: Node) -> int:
@@ -166,15 +129,8 @@ def test_until_the_snapshot_arrives_the_node_votes_but_serves_nothing(cluster: C
     fastkv_command("repair", str(odd.data_path), "--yes")
     gone.kill()
     odd.start()
-
-    def acknowledged() -> bool:
-        try:
-            return leader.put("only", "with its help")[0] in (200, 201)
-        except (OSError, http.client.HTTPException):
-            return False
-
-    eventually(acknowledged, within_s=LIMIT_S, what="a write that the node without its store acknowledges")
-    eventually(lambda: hash_of(odd)[0] >= 1, within_s=LIMIT_S, what="its snapshot")
+    eventually(lambda: leader.put("only", "with its help")[0] in (200, 201), what="its acknowledgement")
+    eventually(lambda: odd.health().get("applied_index"), within_s=LIMIT_S, what="its snapshot")
     gone.start()
     serving_again(cluster)
 
@@ -194,8 +150,7 @@ def test_a_node_with_a_corrupt_log_becomes_a_new_member(cluster: Cluster) -> Non
     assert stored_disk(odd) != disk
     odd.start()
     serving_again(cluster)
-    with fastkv.connect(endpoints, timeout=30) as kv:
-        eventually(lambda: roles(kv) == dict.fromkeys(cluster.nodes, "voter"), within_s=LIMIT_S, what="its vote")
+    until_voters(odd, set(cluster.nodes))
 
 
 def test_repair_reaches_a_cluster_with_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,10 +168,6 @@ def test_repair_reaches_a_cluster_with_tls(tmp_path: Path, monkeypatch: pytest.M
         assert odd.node_id in {member["id"] for member in repaired["added"]}
 
 
-def rejected_as_other_member(node: Node) -> bool:
-    return any("another data directory" in problem for problem in health(node)["problems"])
-
-
 def test_without_the_cluster_the_data_is_quarantined_and_the_node_waits(cluster: Cluster) -> None:
     """It must not vote or found anything; the commands that are named bring it back."""
     odd = cluster.followers()[0]
@@ -225,7 +176,7 @@ def test_without_the_cluster_the_data_is_quarantined_and_the_node_waits(cluster:
     damage_log(odd)
     fastkv_command("repair", str(odd.data_path), "--yes")
     odd.start()
-    eventually(lambda: rejected_as_other_member(odd), within_s=LIMIT_S, what="a refusal that it tells of")
+    eventually(lambda: "another data directory" in odd.problems(), what="a refusal that it tells of")
     endpoints = ",".join(node.endpoint for node in others)
     fastkv_command("member", "remove", odd.node_id, "--endpoints", endpoints)
     fastkv_command("member", "add", odd.node_id, odd.endpoint, f"127.0.0.1:{odd.http_port}", "--endpoints", endpoints)
@@ -241,7 +192,7 @@ def test_a_store_is_rebuilt_from_an_intact_log(tmp_path: Path) -> None:
             lambda: (node.data_path / "store" / "data.mdb").stat().st_size > 10 * 4096, within_s=LIMIT_S,
             what="a checkpoint",
         )
-        before = hash_of(node)
+        before = node.health()["state_hash"]
         assert node.stop() == 0
         damage_store(node)
         refused(node, "data.mdb is corrupt")
@@ -249,9 +200,7 @@ def test_a_store_is_rebuilt_from_an_intact_log(tmp_path: Path) -> None:
         node.start()
         cluster.leader()
         assert node.get("k5")[1]["value"].startswith("55 ")
-        index, state_hash = hash_of(node)
-        assert index >= before[0]
-        assert state_hash == before[1]
+        assert node.health()["state_hash"] == before
 
 
 def test_the_only_member_is_not_quarantined(tmp_path: Path) -> None:

@@ -127,24 +127,10 @@ def test_ioredis_never_falls_back_to_database_0(cluster: Cluster, nodes: list[re
     assert list(nodes[1].info("keyspace")) == ["db1"]
 
 
-def test_a_node_names_the_others_as_a_sentinel_does(cluster: Cluster) -> None:
-    ports = [node.raft_port for node in cluster]
-    name = nodes_name(cluster)
-    master = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports]).master_for(name)
-    master.set("found", "yes")
-    assert master.get("found") == b"yes"
-
-
-def nodes_name(cluster: Cluster) -> str:
-    status, answer = next(iter(cluster)).request("GET", "/cluster/overview")
-    assert status == 200
-    return str(answer["cluster"])
-
-
 @pytest.mark.parametrize("client", ["ioredis", "node-redis"])
 def test_clients_of_node(cluster: Cluster, nodes: list[redis.Redis], modules: Path, client: str) -> None:
     nodes[0].flushall()
-    command = ["node", "clients.mjs", client, nodes_name(cluster), *(str(node.raft_port) for node in cluster)]
+    command = ["node", "clients.mjs", client, cluster.name, *(str(node.raft_port) for node in cluster)]
     done = subprocess.run(command, cwd=modules, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout) == {

@@ -12,7 +12,6 @@ import redis
 from redis.exceptions import ExecAbortError, MovedError
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.leadership import transfer_leadership
 from tests.framework.clients import wait_for_port
 from tests.framework.cluster import eventually
 from tests.redis.clients.scenario import FAULTS
@@ -66,13 +65,13 @@ def test_a_stopping_primary_redirects_its_clients_until_they_have_left(tmp_path:
         assert call(idle, "DBSIZE") == 3
         assert call(connect(stack, successor[1]), "MGET n w q") == ["1", "1", "2"]
         stack.close()
-        assert primary.process.wait(PATIENCE_S) == 0
+        assert primary.exit_status() == 0
 
 
 def test_an_election_keeps_the_primary_and_an_idle_client_does_not_keep_it_running(tmp_path: Path) -> None:
     with serving(tmp_path, extra="server: {redis_cluster_redirect_s: 1}") as (cluster, ports), ExitStack() as stack:
         primary = leading_primary(cluster, ports)
-        transfer_leadership(cluster, cluster.followers()[0])
+        cluster.transfer_leadership(cluster.followers()[0])
         assert {announced(port)[0] for port in ports.values()} == {(HOST, ports[primary.node_id])}
         assert call(connect(stack, ports[primary.node_id]), "INCR n") == 1
         assert primary.stop() == 0
@@ -150,6 +149,6 @@ def test_ruby_and_php_need_no_setting_if_all_nodes_announce_one_address(tmp_path
         writers = start_writers(stack, tmp_path, [shared])
         leader.process.send_signal(FAULTS[fault])
         if fault != "frozen":
-            leader.process.wait(PATIENCE_S)
+            leader.exit_status()
         wait_for_writes(writers)
         check_acknowledged(backends[-1], writers)

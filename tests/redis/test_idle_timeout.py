@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.e2e.capacity import client
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
@@ -32,7 +32,7 @@ def test_only_idle_clients_are_closed_on_every_node(tmp_path: Path) -> None:
         first.start()
         second.start(environment={"KV_REDIS_TIMEOUT": "0"})
         cluster.leader()
-        admin, active = stack.enter_context(client(first)), stack.enter_context(client(second))
+        admin, active = stack.enter_context(redis_client(first)), stack.enter_context(redis_client(second))
         assert [each.config_get("timeout")["timeout"] for each in (admin, active)] == ["300", "0"]
         for value, reason in (("-1", "between 0 and 2147483647 inclusive"), ("1s", "parsed into an integer")):
             with pytest.raises(redis.ResponseError, match=reason):

@@ -20,10 +20,9 @@ from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import SETTINGS
 from tests.api.etcd.etcdctl import Etcdctl
 from tests.api.etcd.gateway import fetch
-from tests.api.etcd.members import joining
 from tests.api.etcd.watch_stream import WatchStream
 from tests.framework.clients import wait_for_port
-from tests.framework.cluster import eventually
+from tests.framework.cluster import eventually, running_cluster
 
 needs_etcdctl = pytest.mark.needs("etcdctl")
 MIXIN_SERIES = """
@@ -67,26 +66,26 @@ def members_of(etcdctl):
 @needs_etcdctl
 @pytest.mark.e2e
 def test_a_member_is_added_promoted_made_leader_moved_and_removed(tmp_path):
-    with TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster, contextlib.ExitStack() as cleanup:
-        etcdctl, (raft, http, etcd) = Etcdctl(cluster.nodes[1:2]), free_ports(3)
+    with running_cluster(tmp_path, etcd=True, settings=SETTINGS) as cluster:
+        etcdctl, joining = Etcdctl([cluster.nodes["node-2"]]), cluster.new_node("node-4")
         etcdctl("put k v")
-        added = etcdctl.json(f"member add node-4 --learner --peer-urls=http://node-4@{HOST}:{raft}")["member"]
+        added = etcdctl.json(f"member add node-4 --learner --peer-urls=http://node-4@{joining.endpoint}")["member"]
         assert (added["name"], added["isLearner"]) == ("node-4", True)
         member_id = f"{added['ID']:x}"
         assert "in sync with leader" in etcdctl.error(f"member promote {member_id}")
         assert "member not found" in etcdctl.error("member remove 123")
 
-        cleanup.enter_context(joining(cluster, "node-4", (raft, http, etcd), tmp_path))
-        eventually(lambda: not etcdctl.run(f"member promote {member_id}").returncode, within_s=TIMEOUT_S, what="it")
+        joining.start()
+        eventually(lambda: not etcdctl.run(f"member promote {member_id}").returncode, what="it")
         assert "only promote a learner" in etcdctl.error(f"member promote {member_id}")
-        eventually(lambda: members_of(etcdctl)["node-4"].get("clientURLs"), within_s=TIMEOUT_S, what="its URL")
+        eventually(lambda: members_of(etcdctl)["node-4"].get("clientURLs"), what="its URL")
 
-        Etcdctl(cluster.nodes)(f"move-leader {member_id}")
-        new = Etcdctl([f"http://{HOST}:{etcd}"])
+        Etcdctl(cluster)(f"move-leader {member_id}")
+        new = Etcdctl([joining])
         assert new.json("endpoint status")[0]["Status"]["leader"] == added["ID"]
         assert new("get k") == ["k", "v"]
 
-        cluster.kill(cluster.nodes[0])
+        cluster.nodes["node-1"].kill()
         first, moved_url = f"{members_of(etcdctl)['node-1']['ID']:x}", f"http://{HOST}:{free_ports(1)[0]}"
         etcdctl(f"member update {first} --peer-urls={moved_url}")
         assert members_of(etcdctl)["node-1"]["peerURLs"] == [moved_url]

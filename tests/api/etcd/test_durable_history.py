@@ -3,50 +3,35 @@
 from __future__ import annotations
 
 import contextlib
-import json
 from itertools import islice
-from pathlib import Path
 from urllib.request import urlopen
 
 import grpc
 import pytest
 
 from fastkv.api.etcd import errors
-from fastkv.chaos.ports import HOST, free_ports
 from fastkv.errors import Compacted
 from fastkv.offline.report import examine, repair
-from fastkv.testing import TemporaryCluster
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import TIMEOUT_S, etcd_client
 from tests.api.etcd.etcdctl import Etcdctl
-from tests.api.etcd.gateway import fetch
-from tests.api.etcd.members import joining
 from tests.api.etcd.watch_stream import WatchStream
-from tests.framework.cluster import eventually
+from tests.framework.clients import binary_client
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 
 KIB = 1024
 SETTINGS = {
     "raft": {"election_timeout_ms": 1000, "snapshot_log_bytes": 64 * KIB},
-    "storage": {"memtable_bytes": 256 * KIB, "checkpoint_age_s": 1},
+    "storage": {"segment_bytes": 1 << 20, "memtable_bytes": 256 * KIB, "checkpoint_age_s": 1},
     "history": {"bytes": 0},
 }
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
-def metric(node, name):
-    lines = fetch(node.http_url, "/metrics")[1].decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"fastkv_{name} "))
-
-
-def history_directory(node):
-    (directory,) = Path(node.log_path).parent.glob(f"**/{node.name}/history")
-    return directory
-
-
 def history_bytes(node):
     sizes = []
-    for file in history_directory(node).iterdir():
+    for file in node.data_path.glob("history/*"):
         with contextlib.suppress(FileNotFoundError):
             sizes.append(file.stat().st_size)
     return sum(sizes)
@@ -54,13 +39,13 @@ def history_bytes(node):
 
 def churn(cluster, count=300):
     """Write about 60 KB of history for each of `count` revisions, and return the last."""
-    with cluster.connect() as kv:
+    with binary_client(cluster.leader()) as kv:
         return [kv.put(f"busy/{number % 20:02}", b"%05d" % number * 6000) for number in range(count)][-1]
 
 
 def assert_has_everything(node, last):
     """Check the history that `churn` has written after one put of `quiet` at revision 2."""
-    with EtcdClient(node.etcd_url) as etcd, WatchStream(etcd) as stream:
+    with etcd_client(node) as etcd, WatchStream(etcd) as stream:
         assert etcd.call("KV/Range", **EVERYTHING, revision=2).count == 1
         page = etcd.call("KV/Range", key=b"busy/", range_end=b"busy0", revision=40, limit=5)
         assert ([kv.value[:5] for kv in page.kvs], page.count) == ([b"%05d" % n for n in range(20, 25)], 20)
@@ -70,53 +55,52 @@ def assert_has_everything(node, last):
         assert events[21].prev_kv == events[1].kv
 
 
-def test_the_history_survives_a_kill_of_all_nodes_and_a_snapshot():
-    with TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster:
-        with EtcdClient(cluster.leader().etcd_url) as etcd:
+def test_the_history_survives_a_kill_of_all_nodes_and_a_snapshot(tmp_path):
+    with running_cluster(tmp_path, etcd=True, settings=SETTINGS) as cluster:
+        with etcd_client(cluster.leader()) as etcd:
             assert etcd.call("KV/Put", key=b"quiet", value=b"first").header.revision == 2
         churn(cluster, 100)
-        lagging = next(node for node in cluster.nodes if node != cluster.leader())
-        cluster.kill(lagging)
+        lagging = cluster.followers()[0]
+        lagging.kill()
         last = churn(cluster)
-        for node in cluster.nodes:
-            cluster.kill(node)
-        for node in sorted(cluster.nodes, key=lambda node: node == lagging):
-            cluster.restart(node)
-        for node in cluster.nodes:
-            eventually(lambda node=node: metric(node, "revision") == last, within_s=TIMEOUT_S, what="catching up")
+        cluster.close()
+        cluster.start()
+        for node in cluster:
+            eventually(lambda node=node: node.metric("revision") == last, what="catching up")
             assert_has_everything(node, last)
-        assert metric(lagging, "snapshots_installed_total") > 0
+        assert lagging.metric("snapshots_installed_total") > 0
 
-        with cluster.connect() as kv:
+        with binary_client(cluster.leader()) as kv:
             assert kv.get("busy/00", revision=3).value[:5] == b"00000"
             assert not kv.get("busy/01", revision=3)
             assert [item.key for item in kv.scan(revision=4)] == [b"busy/00", b"busy/01", b"quiet"]
             with kv.watch(prefix="busy/", after=2) as watch:
                 assert [change.revision for change in islice(watch, 50)] == list(range(3, 53))
-        assert json.loads(fetch(lagging.http_url, "/kv/busy/00?revision=3")[1])["value"][:5] == "00000"
+        assert lagging.get("busy/00?revision=3")[1]["value"][:5] == "00000"
         with urlopen(f"{lagging.http_url}/watch?key=quiet&from=2", timeout=TIMEOUT_S) as events:
             assert next(line for line in events if b"first" in line)
 
 
 def test_a_new_member_gets_the_history_from_before_its_snapshot(tmp_path):
-    with TemporaryCluster(etcd=True, settings=SETTINGS) as cluster, EtcdClient(cluster.nodes[0].etcd_url) as etcd:
+    with running_cluster(tmp_path, 1, etcd=True, settings=SETTINGS) as cluster, etcd_client(cluster.leader()) as etcd:
         etcd.call("KV/Put", key=b"quiet", value=b"first")
-        last, ports = churn(cluster), free_ports(3)
-        etcd.call("Cluster/MemberAdd", peerURLs=[f"http://new@{HOST}:{ports[0]}"], isLearner=True)
-        with joining(cluster, "new", ports, tmp_path) as new:
-            eventually(lambda: metric(new, "revision") == last, within_s=TIMEOUT_S, what="catching up")
-            assert metric(new, "snapshots_installed_total") > 0
-            assert_has_everything(new, last)
+        last, new = churn(cluster), cluster.new_node("new")
+        etcd.call("Cluster/MemberAdd", peerURLs=[f"http://new@{new.endpoint}"], isLearner=True)
+        new.start()
+        eventually(lambda: new.health().get("revision") == last, what="catching up")
+        assert new.metric("snapshots_installed_total") > 0
+        assert_has_everything(new, last)
 
 
-def test_a_compaction_frees_the_files_on_every_node():
-    with TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster, EtcdClient(cluster.nodes[0].etcd_url) as etcd:
+def test_a_compaction_frees_the_files_on_every_node(tmp_path):
+    with running_cluster(tmp_path, etcd=True, settings=SETTINGS) as cluster, etcd_client(cluster.leader()) as etcd:
         last = churn(cluster)
-        eventually(lambda: min(map(history_bytes, cluster.nodes)) > 15e6, within_s=TIMEOUT_S, what="the files")
+        eventually(lambda: min(map(history_bytes, cluster)) > 15e6, what="the files")
         etcd.call("KV/Compact", revision=last - 1)
-        eventually(lambda: max(map(history_bytes, cluster.nodes)) < 6e6, within_s=TIMEOUT_S, what="their removal")
-        cluster.restart(cluster.nodes[0])
-        with EtcdClient(cluster.nodes[0].etcd_url) as restarted, WatchStream(restarted) as stream:
+        eventually(lambda: max(map(history_bytes, cluster)) < 6e6, what="their removal")
+        cluster.close()
+        cluster.start()
+        with etcd_client(cluster.leader()) as restarted, WatchStream(restarted) as stream:
             with pytest.raises(grpc.RpcError, match=errors.COMPACTED.text):
                 restarted.call("KV/Range", **EVERYTHING, revision=last - 2)
             stream.create(**EVERYTHING, start_revision=last - 1, prev_kv=True)
@@ -124,15 +108,15 @@ def test_a_compaction_frees_the_files_on_every_node():
 
 
 @pytest.mark.long
-def test_a_repaired_node_copies_its_corrupt_history_from_the_others():
-    with TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster:
-        node = cluster.nodes[2]
-        with EtcdClient(node.etcd_url) as etcd:
+def test_a_repaired_node_copies_its_corrupt_history_from_the_others(tmp_path):
+    with running_cluster(tmp_path, etcd=True, settings=SETTINGS) as cluster:
+        node = cluster.nodes["node-3"]
+        with etcd_client(node) as etcd:
             etcd.call("KV/Put", key=b"quiet", value=b"first")
         last = churn(cluster)
-        eventually(lambda: history_bytes(node) > 15e6, within_s=TIMEOUT_S, what="the files")
-        cluster.kill(node)
-        directory = history_directory(node)
+        eventually(lambda: history_bytes(node) > 15e6, what="the files")
+        node.kill()
+        directory = node.data_path / "history"
         assert not examine(directory.parent)["damages"]
         with min(directory.iterdir()).open("r+b") as file:
             file.seek(100_000)
@@ -140,34 +124,38 @@ def test_a_repaired_node_copies_its_corrupt_history_from_the_others():
         (damage,) = repair(directory.parent, lambda _: True)["damages"]
         assert "checksum mismatch" in str(damage)
         assert not directory.exists()
-        cluster.restart(node)
-        eventually(lambda: metric(node, "revision") == last, within_s=TIMEOUT_S, what="catching up")
+        node.start()
+        cluster.wait_until_ready()
+        eventually(lambda: node.metric("revision") == last, what="catching up")
         assert_has_everything(node, last)
 
 
 @pytest.mark.parametrize("disk_bytes", [0, 64 << 20])
-def test_without_the_etcd_port_only_the_setting_creates_files(disk_bytes):
+def test_without_the_etcd_port_only_the_setting_creates_files(tmp_path, disk_bytes):
     settings = {**SETTINGS, "history": {"bytes": 0} | ({"disk_bytes": disk_bytes} if disk_bytes else {})}
-    with TemporaryCluster(settings=settings) as cluster:
+    with running_cluster(tmp_path, 1, settings=settings) as cluster:
         churn(cluster, 100)
-        cluster.restart(cluster.nodes[0])
-        assert bool(list(cluster.nodes[0].log_path.parent.glob("**/history"))) == bool(disk_bytes)
-        with cluster.connect() as kv, contextlib.nullcontext() if disk_bytes else pytest.raises(Compacted):
+        cluster.close()
+        cluster.start()
+        assert bool(list(tmp_path.glob("**/history"))) == bool(disk_bytes)
+        outcome = contextlib.nullcontext() if disk_bytes else pytest.raises(Compacted)
+        with binary_client(cluster.leader()) as kv, outcome:
             assert kv.get("busy/00", revision=1).value[:5] == b"00000"
 
 
 @pytest.mark.needs("etcdctl")
-def test_watchers_and_lock_waiters_of_quiet_keys_continue_after_a_kill():
-    with TemporaryCluster(etcd=True, settings=SETTINGS) as cluster, contextlib.ExitStack() as cleanup:
-        etcdctl = Etcdctl(cluster.nodes, cleanup)
+def test_watchers_and_lock_waiters_of_quiet_keys_continue_after_a_kill(tmp_path):
+    with running_cluster(tmp_path, 1, etcd=True, settings=SETTINGS) as cluster, contextlib.ExitStack() as cleanup:
+        etcdctl = Etcdctl(cluster, cleanup)
         revision = etcdctl.json("put quiet before")["header"]["revision"]
         watch, holder = etcdctl.start(f"watch quiet --rev={revision}"), etcdctl.start("lock door --ttl=60")
         assert watch.lines(3) == ["PUT", "quiet", "before"]
         holder.lines(1)
         waiter = etcdctl.start("lock door --ttl=60")
-        eventually(lambda: metric(cluster.nodes[0], "watchers") == 2, within_s=TIMEOUT_S, what="the waiter")
+        eventually(lambda: cluster.leader().metric("watchers") == 2, what="the waiter")
         churn(cluster, 100)
-        cluster.restart(cluster.nodes[0])
+        cluster.close()
+        cluster.start()
         etcdctl("put quiet after")
         assert watch.lines(3) == ["PUT", "quiet", "after"]
         holder.interrupt()

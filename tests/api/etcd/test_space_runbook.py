@@ -17,7 +17,8 @@ from fastkv.storage.lmdb.verify import read_metas
 from tests.api.etcd.migration import etcdctl, serving
 from tests.cli.in_process import run
 from tests.e2e import redis_collections
-from tests.e2e.capacity import MIB, client, directory_bytes, fill_disk, mounted
+from tests.e2e.capacity import MIB, directory_bytes, fill_disk, mounted
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, eventually
 from tests.storage.postgres.nodes import storage
 from tests.storage.postgres.server import PASSWORD
@@ -55,7 +56,7 @@ def fill(cluster, key_of, value):
         assert run("snapshot", "save", "-", "--endpoints", cluster.endpoints).exit_code == 0
         return all(node.problems() for node in cluster) and inspect_status(cluster) == 1
 
-    with client(cluster.leader()) as connection:
+    with redis_client(cluster.leader()) as connection:
         eventually(is_full, within_s=120, what="a full cluster")
     return keys
 
@@ -126,14 +127,14 @@ def test_a_full_disk(tmp_path, count, kind, tenths, rounds):
             etcdctl(urls, "del", 0, tenths)
             finish_runbook(cluster, urls)
             assert all(free_share(node) > ALERT_FREE_SHARE for node in cluster)
-        with client(cluster.leader()) as connection:
+        with redis_client(cluster.leader()) as connection:
             assert set(connection.mget([key for key in keys if key[0] == "9"])) == {value}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("automatic", [False, True])
 def test_deletions_that_leave_some_keys_on_every_page(tmp_path, automatic):
-    with small_cluster(tmp_path, automatic=automatic) as (cluster, urls), client(cluster.leader()) as connection:
+    with small_cluster(tmp_path, automatic=automatic) as (cluster, urls), redis_client(cluster.leader()) as connection:
         (node,) = cluster
         keys = fill(cluster, "{:08}".format, os.urandom(330))
         delete(connection, deleted := [key for key in keys if key[-1] not in "036"])
@@ -149,7 +150,7 @@ def test_deletions_that_leave_some_keys_on_every_page(tmp_path, automatic):
 def test_a_file_with_holes_shrinks_again(tmp_path, kind, left_mib):
     """With `left_mib`, another program takes the released space, and then returns this much."""
     value = os.urandom(740)
-    with small_cluster(tmp_path, 1, kind) as (cluster, urls), client(cluster.leader()) as connection:
+    with small_cluster(tmp_path, 1, kind) as (cluster, urls), redis_client(cluster.leader()) as connection:
         (node,) = cluster
         keys = fill(cluster, "{:08}".format, value)
         delete(connection, keys[len(keys) * 2 // 3 :])
@@ -166,8 +167,8 @@ def test_a_file_with_holes_shrinks_again(tmp_path, kind, left_mib):
             assert connection.get(keys[0]) == value
             leave_free(node, left_mib * MIB)
             backup = ("snapshot", "save", "-", "--endpoints", node.endpoint)
-            eventually(lambda: run(*backup).exit_code == 0, within_s=60, what="a checkpoint")
-            eventually(lambda: node.request("DELETE", "/kv/resumed")[0] == 200, within_s=60, what="a deletion")
+            eventually(lambda: run(*backup).exit_code == 0, what="a checkpoint")
+            eventually(lambda: node.request("DELETE", "/kv/resumed")[0] == 200, what="a deletion")
         delete(connection, unwanted)
         finish_runbook(cluster, urls)
         assert node.metric("store_bytes") < 2 * node.metric("live_bytes")
@@ -180,7 +181,7 @@ def kill_while_defragmenting(node, is_due):
     counts = []
 
     def use():
-        with client(node) as connection, pytest.raises(redis.ConnectionError):  # noqa: PT012
+        with redis_client(node) as connection, pytest.raises(redis.ConnectionError):  # noqa: PT012
             while True:
                 counts.append(connection.incr("count"))
                 assert connection.scan(count=100)[1]
@@ -188,7 +189,7 @@ def kill_while_defragmenting(node, is_due):
     with ThreadPoolExecutor(2) as pool:
         using = pool.submit(use)
         try:
-            eventually(lambda: counts or using.done(), within_s=60, what="a write")
+            eventually(lambda: counts or using.done(), what="a write")
             request = pool.submit(node.request, "POST", "/defrag", timeout_s=120)
             while not is_due():     # without a pause, because punching takes only milliseconds
                 assert not request.done(), request.result()
@@ -211,7 +212,7 @@ def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monk
     keys = list(items)
     with small_cluster(tmp_path, 1, "ext4", settings=settings + "\nhistory: {disk_bytes: 0}") as (cluster, _):
         (node,) = cluster
-        with redis_collections.raw_redis(node, db=3) as call, client(node) as connection:
+        with redis_collections.raw_redis(node, db=3) as call, redis_client(node) as connection:
             redis_collections.fill(call)
             collections = redis_collections.contents(call)
             for start in range(0, len(keys), 1000):
@@ -220,14 +221,14 @@ def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monk
             delete(connection, keys[1::5] + keys[3::5] + keys[4::5])
         assert run("snapshot", "save", "-", "--endpoints", node.endpoint).exit_code == 0
         leave_free(node, MIB)
-        eventually(lambda: spare_bytes(node) <= 16 * MIB, within_s=60, what="the node to return its spare space")
+        eventually(lambda: spare_bytes(node) <= 16 * MIB, what="the node to return its spare space")
         leave_free(node, 16 * MIB)      # too little for a copy
         kept, first = keys[::5] + keys[2::5], last_transaction(node)
         for is_due in (lambda: last_transaction(node) >= first + 6, lambda: has_holes(node)):
             count = kill_while_defragmenting(node, is_due)
             assert run("check", str(node.data_path), "--config", str(cluster.config)).exit_code == 0
             cluster.start()
-            with redis_collections.raw_redis(node, db=3) as call, client(node) as connection:
+            with redis_collections.raw_redis(node, db=3) as call, redis_client(node) as connection:
                 assert int(connection.get("count")) in (count, count + 1)
                 assert all(value == items[key] for key, value in zip(kept, connection.mget(kept), strict=True))
                 assert (connection.dbsize(), redis_collections.contents(call)) == (len(kept) + 1, collections)
@@ -238,9 +239,9 @@ def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monk
 def test_a_full_quota(tmp_path):
     with serving(cluster := Cluster(tmp_path, 3)) as urls:
         quota = ("quota", "set", "2MiB", "--endpoints", cluster.endpoints)
-        eventually(lambda: run(*quota).exit_code == 0, within_s=60, what="the quota")
+        eventually(lambda: run(*quota).exit_code == 0, what="the quota")
         fill(cluster, in_ten_ranges, bytes(20_000))
-        eventually(lambda: etcdctl(urls[0], "alarm", "list").count("NOSPACE") == 3, within_s=60, what="the alarms")
+        eventually(lambda: etcdctl(urls[0], "alarm", "list").count("NOSPACE") == 3, what="the alarms")
         etcdctl(urls[0], "del", 0, 7)
         finish_runbook(cluster, urls[0])
         assert etcdctl(urls[0], "alarm", "list") == ""

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import signal
 import subprocess
 import urllib.error
 import urllib.request
-from pathlib import Path
 
 import pytest
 from h2.errors import ErrorCodes
@@ -21,9 +19,9 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S
-from tests.api.etcd.members import pid_of
 from tests.api.etcd.raw import RawClient, framed
-from tests.framework.cluster import eventually
+from tests.framework.clients import binary_client
+from tests.framework.cluster import eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -35,12 +33,12 @@ READ = framed(pb.RangeRequest(key=b"large").SerializeToString())
 
 
 @pytest.fixture(scope="module")
-def node():
-    limits = {"output_bytes": 1 << 18}
-    with TemporaryCluster(etcd=True, settings={"limits": limits}) as cluster:
-        with cluster.connect() as kv:
+def node(tmp_path_factory):
+    settings = {"limits": {"output_bytes": 1 << 18}}
+    with running_cluster(tmp_path_factory.mktemp("node"), 1, etcd=True, settings=settings) as (started,):
+        with binary_client(started) as kv:
             kv.put("large", bytes(VALUE_BYTES))
-        yield cluster.nodes[0]
+        yield started
 
 
 @pytest.fixture
@@ -152,11 +150,11 @@ def test_calls_are_in_the_metrics_and_the_overview(node, client):
     assert reads() == before + 1
 
 
-def test_a_stopping_node_answers_a_call_that_crosses_its_notice():
-    with TemporaryCluster(etcd=True) as cluster, RawClient(cluster.nodes[0].etcd_url) as client:
+def test_a_stopping_node_answers_a_call_that_crosses_its_notice(tmp_path):
+    with running_cluster(tmp_path, 1, etcd=True) as (node,), RawClient(node.etcd_url) as client:
         stream = client.start(CHECK, end=False)
         client.sync()
-        os.kill(pid_of(cluster.nodes[0]), signal.SIGTERM)
+        node.signal(signal.SIGTERM)
         with client.socket.makefile("rb") as received:      # h2 would refuse to send after a GOAWAY
             assert received.read(17) == b"\0\0\x08\7\0\0\0\0\0" + b"\x7f\xff\xff\xff" + bytes(4)
             client.h2.send_data(stream, EMPTY, end_stream=True)
@@ -183,7 +181,7 @@ def test_memory_stays_flat_over_many_calls(node, tmp_path):
         command = ["h2load", "-n100000", "-c4", "-m64", "-d", tmp_path / "body", "-Hcontent-type: application/grpc"]
         output = subprocess.check_output([*command, node.etcd_url + METHODS[method].path], text=True)
         assert "100000 succeeded" in output
-        return int(re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{pid_of(node)}/status").read_text())[1])
+        return node.memory_bytes("RssAnon") >> 10
 
     for method, message in ((CHECK, pb.HealthCheckRequest(service="x")), ("KV/Range", pb.RangeRequest(key=b"k"))):
         before = resident_kib_after(method, message)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 
 import grpc
@@ -12,11 +11,11 @@ from fastkv import connect
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import pb
 from fastkv.testing import TemporaryCluster
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import EtcdClient, etcd_client
 from tests.api.etcd.conftest import SETTINGS
-from tests.api.etcd.members import pid_of
 from tests.api.etcd.watch_stream import WatchStream
-from tests.framework.cluster import eventually
+from tests.framework.clients import binary_client
+from tests.framework.cluster import eventually, paused, running_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -37,14 +36,6 @@ def stream(etcd):
 
 def revisions(events):
     return [event.kv.mod_revision for event in events]
-
-
-def send_signal(cluster, node, number):
-    os.kill(pid_of(node), number)
-
-
-def wait_until(is_true):
-    eventually(is_true, within_s=TIMEOUT_S, what="the node")
 
 
 def read_until_error(stream):
@@ -201,11 +192,11 @@ def test_a_client_that_lags_beyond_the_history_gets_no_gap_and_limits_apply():
         assert not stream.create(b"k").canceled
 
 
-def test_a_node_without_history_lets_the_next_watch_start_and_reports_progress_before_it_stops():
+def test_a_node_without_history_lets_the_next_watch_start_and_reports_progress_before_it_stops(tmp_path):
     settings = {"history": {"disk_bytes": 0, "bytes": 0}}
     with (
-        TemporaryCluster(etcd=True, settings=settings) as cluster, cluster.connect() as kv,
-        EtcdClient(cluster.nodes[0].etcd_url) as client,
+        running_cluster(tmp_path, 1, etcd=True, settings=settings) as cluster, binary_client(cluster.leader()) as kv,
+        etcd_client(cluster.nodes["node-1"]) as client,
     ):  # fmt: skip
         revision = kv.put("k", "")
 
@@ -214,12 +205,12 @@ def test_a_node_without_history_lets_the_next_watch_start_and_reports_progress_b
                 attempt.create(b"k", start_revision=revision)
                 return attempt.receive().compact_revision == revision + 1
 
-        wait_until(is_refused)
-        wait_until(lambda: client.call("KV/Range", key=b"k").header.revision == revision + 1)
+        eventually(is_refused)
+        eventually(lambda: client.call("KV/Range", key=b"k").header.revision == revision + 1)
         with WatchStream(client) as stream:
             stream.create(b"k", start_revision=revision + 1, progress_notify=True)
             newest = kv.put("elsewhere", "")
-            send_signal(cluster, cluster.nodes[0], signal.SIGTERM)
+            cluster.nodes["node-1"].signal(signal.SIGTERM)
             responses, error = read_until_error(stream)
         assert not any(response.canceled for response in responses)
         assert (responses[-1].header.revision, error) == (newest, errors.STOPPED)
@@ -251,18 +242,17 @@ def test_watches_survive_an_election_and_end_only_after_a_long_time_without_a_le
 
 
 @pytest.mark.long
-def test_a_watch_misses_nothing_when_its_node_installs_a_snapshot():
+def test_a_watch_misses_nothing_when_its_node_installs_a_snapshot(tmp_path):
     settings = {
         "raft": {"election_timeout_ms": 2000, "snapshot_log_bytes": 65536, "log_memory_bytes": 1 << 20},
         "storage": {"segment_bytes": 65536, "memtable_bytes": 65536, "checkpoint_age_s": 1},
     }
-    with TemporaryCluster(3, etcd=True, settings=settings) as cluster:
+    with running_cluster(tmp_path, etcd=True, settings=settings) as cluster:
         leader = cluster.leader()
-        lagging = next(node for node in cluster.nodes if node != leader)
-        with connect(leader.endpoint) as kv, EtcdClient(lagging.etcd_url) as client, WatchStream(client) as stream:
+        lagging = next(node for node in cluster if node != leader)
+        with connect(leader.endpoint) as kv, etcd_client(lagging) as client, WatchStream(client) as stream:
             stream.create(b"k")
-            send_signal(cluster, lagging, signal.SIGSTOP)
-            written = [kv.put("k", bytes(200_000)) for _ in range(300)]
-            wait_until(lambda: kv.log(1, 1)["first_index"] > 250)
-            send_signal(cluster, lagging, signal.SIGCONT)
+            with paused(lagging):
+                written = [kv.put("k", bytes(200_000)) for _ in range(300)]
+                eventually(lambda: kv.log(1, 1)["first_index"] > 250)
             assert revisions(stream.events(len(written))) == written

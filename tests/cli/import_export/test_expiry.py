@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,9 @@ from click.testing import Result
 from fastkv.cli.import_export.records import to_base64
 from fastkv.client import AsyncClient, Client, Item, connect
 from tests.cli.in_process import run
+from tests.framework.clients import binary_client, cli_environment
 from tests.framework.cluster import Cluster, eventually
+from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -153,22 +154,13 @@ def test_only_the_default_csv_is_escaped(kv: Client, one_node: str) -> None:
 
 
 def test_a_user_of_one_prefix_keeps_ttls_too(tmp_path: Path) -> None:
-    password = "long enough for a test"
-    (tmp_path / "admin").write_text(f"admin:{password}\n")
-    cluster = Cluster(tmp_path, 1, extra=f'auth: {{enabled: true, admin_file: "{tmp_path / "admin"}"}}\n')
-    (node,) = cluster
-    node.headers = {"Authorization": "Basic " + to_base64(f"admin:{password}".encode())}
-    with closing(cluster):
-        cluster.start()
-        eventually(lambda: node.request("GET", "/cluster/access")[1].get("users"), within_s=60, what="the first user")
-        with connect(node.endpoint, user="admin", password=password, connect_timeout=10) as kv:
-            kv.admin({"do": "rules", "set": "role", "name": "mover", "read": ["moved/*"], "write": ["moved/*"]})
-            kv.admin({"do": "rules", "set": "user", "name": "mover", "roles": ["mover"], "password": password})
-            kv.put("moved/leased", "1", lease=kv.grant(2000))
-            kv.put("moved/ttl", "1", ttl=5000)
-            env = {"FASTKV_USER": "mover", "FASTKV_PASSWORD": password, "FASTKV_ENDPOINTS": node.endpoint}
-            exported = run("export", "moved/", env=env).stdout_bytes
-            kv.delete("moved/leased")
-            kv.put("moved/ttl", "1", ttl=1000)
-            assert run("import", "-", stdin=exported, env=env).stdout == "0 new, 1 replaced, 0 unchanged, 1 refused\n"
-            assert ttls(kv) == [5000]
+    with running_secure_cluster(tmp_path, 1, tls=False, in_process=True) as (node,), binary_client(node) as kv:
+        add_user([node], "mover", read=["moved/*"], write=["moved/*"])
+        kv.put("moved/leased", "1", lease=kv.grant(2000))
+        kv.put("moved/ttl", "1", ttl=5000)
+        env = cli_environment(node, "mover")
+        exported = run("export", "moved/", env=env).stdout_bytes
+        kv.delete("moved/leased")
+        kv.put("moved/ttl", "1", ttl=1000)
+        assert run("import", "-", stdin=exported, env=env).stdout == "0 new, 1 replaced, 0 unchanged, 1 refused\n"
+        assert ttls(kv) == [5000]
