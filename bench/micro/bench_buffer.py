@@ -23,19 +23,6 @@ def bench_write(measure: Measure) -> None:
     assert measure.repeat(write, operations=COUNT) == sum(map(len, bodies))
 
 
-def bench_write_u64(measure: Measure) -> None:
-    """Write an integer, the smallest write."""
-    out = WriteBuffer()
-
-    def write() -> int:
-        exhaust(map(out.write_u64, range(COUNT)))
-        nbytes = len(out)
-        out.clear()
-        return nbytes
-
-    assert measure.repeat(write, operations=COUNT) == 8 * COUNT
-
-
 def bench_write_and_take_a_batch(measure: Measure) -> None:
     """Write a whole batch and take it out again: two copies of 150 KiB and one allocation."""
     out = WriteBuffer()

@@ -77,22 +77,6 @@ cdef class WriteBuffer:
         if data.shape[0]:
             self.put(&data[0], data.shape[0])
 
-    def write_u8(self, uint8_t value):
-        """Append one byte."""
-        self.put_u8(value)
-
-    def write_u16(self, uint16_t value):
-        """Append a little-endian 16-bit integer."""
-        self.put_u16(value)
-
-    def write_u32(self, uint32_t value):
-        """Append a little-endian 32-bit integer."""
-        self.put_u32(value)
-
-    def write_u64(self, uint64_t value):
-        """Append a little-endian 64-bit integer."""
-        self.put_u64(value)
-
     def __len__(self):
         return self.length
 

@@ -27,7 +27,7 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.idle import IdleTracker
-from fastkv.node.cluster.address_updates import AddressUpdater, MemberUpdater
+from fastkv.node.cluster.address_updates import AddressUpdater
 from fastkv.node.cluster.admin import Admin, AdminCallback, Request
 from fastkv.node.cluster.eligibility import LeaderEligibility
 from fastkv.node.cluster.gossip import Gossip
@@ -162,7 +162,6 @@ class Node:
             parameters, raft, machine, self.commands.ingress, self.outbox,
             gossip=self._gossip, run=self.time.read_clocks().run,
         )  # fmt: skip
-        guard.attach(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
         machine.disk_reader.on_done = machine.history.wake = wake
         self._members = Members(
@@ -170,8 +169,7 @@ class Node:
             on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
         )  # fmt: skip
         self.versions = VersionTracker(parameters, raft, self._gossip, self._members, tuple(machine.own_limits))
-        address_updater = AddressUpdater(parameters, raft, self._gossip, transport)
-        self._member_updater = MemberUpdater(self._members, address_updater, self.versions, self._admin)
+        self._address_updater = AddressUpdater(parameters, raft, self._gossip, transport)
         self.ingress.newest_version = self.versions.newest
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
         # The local disk: pending writes, leader eligibility, snapshots and admission control.
@@ -271,7 +269,10 @@ class Node:
         self._broadcast_status()
         self.idle.maintenance_done(is_awaited=self._admission.needs_pause)
         if self.now // self.parameters.member_update_ticks != before // self.parameters.member_update_ticks:
-            self._member_updater.propose_updates(self.now)
+            self._members.record_disks()
+            if not self._admin.has_scheduled_change:        # these would make the scheduled change fail
+                self._address_updater.propose_update(self.now)
+                self.versions.propose_update(self.now)
             self._wake()
         elif (
             self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry
@@ -560,8 +561,14 @@ class Node:
         self._wake()
 
     def _auth_changed(self) -> None:
+        """Reject the requests that were authorized under the previous permissions; see `auth_guard`."""
         self.commands.auth_changed()
-        self.guard.changed()
+        self.guard.on_auth_change()     # first: a refused client may send its next request immediately
+        if self.guard.auth_required:
+            self.ingress.refuse_open_writes(Status.OVERLOADED)      # they would get the new version's stamp
+            self._writes.refuse_waiting(Status.OVERLOADED)
+            self._reads.refuse_all(Status.OVERLOADED)
+            self.watches.close()
 
     def mark_corrupt(self, reason: str) -> None:
         """Mark the store as corrupt, and serve nothing until a snapshot replaces it."""

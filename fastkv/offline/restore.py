@@ -50,8 +50,8 @@ from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
 from fastkv.raft_log_types import Segment
 from fastkv.storage.archive_read import ArchivedLog, find_runs
-from fastkv.storage.backup_file import Backup, copy_state, read_backup, verify_backup, verify_state
-from fastkv.storage.backup_format import Stage, silent_stage
+from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
+from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space

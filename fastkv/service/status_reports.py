@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -44,7 +44,7 @@ class StatusReports:
 
     def __init__(
         self, config: NodeConfig, node: Node, sources: StatusSources, encryption: NodeTls | None,
-        client_problems: Callable[[], list[str]],
+        client_problems: Callable[[], Iterable[str]],
     ) -> None:  # fmt: skip
         self._config, self._node, self._sources, self._encryption = config, node, sources, encryption
         self._client_problems = client_problems

@@ -14,38 +14,17 @@ import fcntl
 import mmap
 import os
 import secrets
-from collections.abc import Callable
 from pathlib import Path
 
 from xxhash import xxh3_64
 
-from fastkv.errors import BadBackup, NoSpace, StorageError
+from fastkv.errors import BadBackup, StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.backup_format import (
-    MAGIC,
-    TRAILER_BYTES,
-    VERSION,
-    Backup,
-    Progress,
-    Stage,
-    StreamInfo,
-    check_kind,
-    describe_state,
-    encode_trailer,
-    no_progress,
-    read_backup,
-    rename_no_replace,
-    silent_stage,
-)
+from fastkv.storage.backup_format import Backup, Progress, Stage, no_progress, read_backup, silent_stage
 from fastkv.storage.direct_io import CHUNK_BYTES, DirectWriter, open_for_reading
-from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
+from fastkv.storage.fsync import sync_file
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
-
-__all__ = [
-    "MAGIC", "PART_SUFFIX", "TRAILER_BYTES", "VERSION", "WRITEBACK_BYTES", "Backup", "BackupWriter", "Progress",
-    "copy_state", "encode_trailer", "no_progress", "read_backup", "remove_leftovers", "rename_no_replace",
-    "verify_backup", "verify_state", "write_all",
-]  # fmt: skip
+from fastkv.storage.portable_backup import PortableBackupWriter
 
 WRITEBACK_BYTES = 2 << 20
 """Sync a copy at this interval: flushing all of it together would delay the log's syncs."""
@@ -124,19 +103,12 @@ def remove_leftovers(directory: Path) -> None:
             path.unlink(missing_ok=True)
 
 
-class BackupWriter:
-    """Receives a backup stream (see `lmdb.backup_stream`) into a temporary file, until `finish` or `abort`.
+class BackupWriter(PortableBackupWriter):
+    """Also bypasses the page cache, verifies every record, and removes the files of killed backups."""
 
-    Its methods raise NoSpace if the disk is full, after removing the file, and OSError if the disk fails.
-    """
-
-    def __init__(self, directory: Path, info: StreamInfo) -> None:
-        check_kind(info)
-        self._info = info
-        self._directory = directory
-        remove_leftovers(directory)
-        self._unfinished = directory / f".{secrets.token_hex(8)}{PART_SUFFIX}"
-        self._checksum = xxh3_64()
+    def _open(self) -> None:
+        remove_leftovers(self._directory)
+        self._unfinished = self._directory / f".{secrets.token_hex(8)}{PART_SUFFIX}"
         try:
             self._fd = os.open(self._unfinished, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             fcntl.flock(self._fd, fcntl.LOCK_EX)
@@ -145,45 +117,21 @@ class BackupWriter:
             self._unfinished.unlink(missing_ok=True)
             raise
 
-    @property
-    def nbytes(self) -> int:
-        """The number of bytes received."""
-        return self._writer.nbytes
-
     def get_buffer(self) -> memoryview:
         """Return a buffer for the next bytes. Fill part of it, then call `buffer_updated`."""
         return self._writer.get_buffer()
 
-    def buffer_updated(self, nbytes: int) -> None:
-        """Append the first `nbytes` of the buffer."""
-        self._checksum.update(self._writer.get_buffer()[:nbytes])
-        try:
-            self._writer.buffer_updated(nbytes)
-        except OSError as error:
-            self._handle_failure(error)
-            raise
+    def _append(self, nbytes: int) -> None:
+        self._writer.buffer_updated(nbytes)
 
-    def finish(self, made_at: str, name: Callable[[Backup], Path]) -> tuple[Path, Backup]:
-        """Verify the snapshot, append the trailer and rename the file. Raises BadBackup or BackupExists."""
-        info, path = self._info, self._unfinished
-        try:
-            self._writer.flush()
-            if self.nbytes != info.nbytes:
-                raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {info.nbytes}")
-            meta, keys, cluster, node = _verify_store(path)
-            backup = describe_state(info, meta, keys, cluster, node, self._checksum.intdigest(), made_at)
-            self._writer.write(encode_trailer(backup))
-            self._writer.flush()
-            sync_file(self._fd)
-            final = name(backup)
-            rename_no_replace(path, final)
-            sync_directory(self._directory)
-        except OSError as error:
-            self._handle_failure(error)
-            raise
-        finally:
-            self.abort()
-        return final, backup
+    def _verify(self) -> tuple[StoreMeta, int, str, str]:
+        self._writer.flush()
+        return _verify_store(self._unfinished)
+
+    def _seal(self, trailer: bytes) -> None:
+        self._writer.write(trailer)
+        self._writer.flush()
+        sync_file(self._fd)
 
     def abort(self) -> None:
         """Remove the unfinished file. Idempotent."""
@@ -192,8 +140,3 @@ class BackupWriter:
             os.close(self._fd)
             self._fd = -1
             self._unfinished.unlink(missing_ok=True)
-
-    def _handle_failure(self, error: OSError) -> None:
-        self.abort()
-        if is_disk_full(error):
-            raise NoSpace(f"no space left for the backup in {self._directory}; nothing was kept") from error

@@ -50,31 +50,38 @@ Read = Callable[[int, int], bytes]
 
 
 class PortableBackupWriter:
-    """A portable `BackupWriter`, with the same interface and errors."""
+    """Receives a backup stream (see `lmdb.backup_stream`) into a temporary file, until `finish` or `abort`.
+
+    Its methods raise NoSpace if the disk is full, and OSError if the disk fails, after removing the file.
+    """
 
     def __init__(self, directory: Path, info: StreamInfo) -> None:
         check_kind(info)
         self.nbytes = 0
+        """The number of bytes received."""
         self._info = info
         self._directory = directory
         self._checksum = xxh3_64()
+        self._open()
+
+    def _open(self) -> None:
         self._chunk = memoryview(bytearray(CHUNK_BYTES))
-        descriptor, name = tempfile.mkstemp(PART_SUFFIX, ".", directory)
+        descriptor, name = tempfile.mkstemp(PART_SUFFIX, ".", self._directory)
         self._unfinished = Path(name)
         self._file = open(descriptor, "r+b", buffering=0)  # noqa: SIM115 -- closed by `abort`
 
     def get_buffer(self) -> memoryview:
-        """Return a buffer for the next bytes."""
+        """Return a buffer for the next bytes. Fill part of it, then call `buffer_updated`."""
         return self._chunk
 
     def buffer_updated(self, nbytes: int) -> None:
         """Append the first `nbytes` of the buffer."""
-        self._checksum.update(self._chunk[:nbytes])
+        self._checksum.update(self.get_buffer()[:nbytes])
         self.nbytes += nbytes
         try:
-            self._write(self._chunk[:nbytes])
+            self._append(nbytes)
         except OSError as error:
-            self._raise_if_full(error)
+            self._handle_failure(error)
             raise
 
     def finish(self, made_at: str, name: Callable[[Backup], Path]) -> tuple[Path, Backup]:
@@ -82,18 +89,15 @@ class PortableBackupWriter:
         try:
             if self.nbytes != self._info.nbytes:
                 raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {self._info.nbytes}")
-            meta, keys, cluster, node = read_content(partial(read_exactly, self._file), self._unfinished)
+            meta, keys, cluster, node = self._verify()
             backup = describe_state(self._info, meta, keys, cluster, node, self._checksum.intdigest(), made_at)
-            self._file.seek(0, os.SEEK_END)
-            self._write(memoryview(encode_trailer(backup)))
-            sync_file(self._file.fileno())
-            self._file.close()  # Windows cannot rename an open file
+            self._seal(encode_trailer(backup))
             final = name(backup)
             rename_no_replace(self._unfinished, final)
             if hasattr(os, "O_DIRECTORY"):  # Windows cannot sync a directory
                 sync_directory(self._directory)
         except OSError as error:
-            self._raise_if_full(error)
+            self._handle_failure(error)
             raise
         finally:
             self.abort()
@@ -104,13 +108,25 @@ class PortableBackupWriter:
         self._file.close()
         self._unfinished.unlink(missing_ok=True)
 
+    def _append(self, nbytes: int) -> None:
+        self._write(self._chunk[:nbytes])
+
+    def _verify(self) -> tuple[StoreMeta, int, str, str]:
+        return read_content(partial(read_exactly, self._file), self._unfinished)
+
+    def _seal(self, trailer: bytes) -> None:
+        self._file.seek(0, os.SEEK_END)
+        self._write(memoryview(trailer))
+        sync_file(self._file.fileno())
+        self._file.close()  # Windows cannot rename an open file
+
     def _write(self, data: memoryview) -> None:
         while data:
             data = data[self._file.write(data) :]
 
-    def _raise_if_full(self, error: OSError) -> None:
+    def _handle_failure(self, error: OSError) -> None:
+        self.abort()
         if is_disk_full(error):
-            self.abort()
             raise NoSpace(f"no space left for the backup in {self._directory}; nothing was kept") from error
 
 

@@ -35,7 +35,7 @@ def test_time_per_operation_is_printed() -> None:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST")}
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=200, env=environment)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert re.search(r"^buffer: write_u64 +1,024 +[\d.,]+ +[\d.,]+ +[\d,]+$", ended.stdout, re.MULTILINE)
+    assert re.search(r"^buffer: write +1,024 +[\d.,]+ +[\d.,]+ +[\d,]+$", ended.stdout, re.MULTILINE)
 
 
 def test_table_is_aligned() -> None:

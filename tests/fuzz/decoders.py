@@ -58,7 +58,7 @@ from fastkv.offline import backup_files
 from fastkv.raft import Member, Membership, Message, messages
 from fastkv.service.authentication import split_credentials
 from fastkv.service.scan_forwarding import split_cursor, tag_cursor
-from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
+from fastkv.storage.backup_format import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.wal import format as wal

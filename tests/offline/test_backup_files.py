@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from fastkv.offline.backup_files import retain, timestamped_path
-from fastkv.storage.backup_file import Backup, encode_trailer
+from fastkv.storage.backup_format import Backup, encode_trailer
 
 
 def make(directory: Path, made_at: str, revision: int, cluster: str = "shop") -> Path:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.backup_file import Backup, BackupWriter
-from fastkv.storage.backup_format import StreamInfo
+from fastkv.storage.backup_file import BackupWriter
+from fastkv.storage.backup_format import Backup, StreamInfo
 from fastkv.storage.portable_backup import PortableBackupWriter
 from tests.storage.snapshots import numbered
 

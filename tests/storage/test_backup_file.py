@@ -10,13 +10,8 @@ import pytest
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import BackupExists, BadBackup, NoSpace
-from fastkv.storage.backup_file import (
-    TRAILER_BYTES,
-    BackupWriter,
-    encode_trailer,
-    read_backup,
-    verify_backup,
-)
+from fastkv.storage.backup_file import BackupWriter, verify_backup
+from fastkv.storage.backup_format import TRAILER_BYTES, encode_trailer, read_backup
 from fastkv.storage.lmdb.backup_stream import StreamInfo
 from tests.storage.backups import KEYS, MADE_AT, META, files_no_longer_than, fill, names, save
 from tests.storage.logs import patch

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.errors import BackupExists, BadBackup, NoSpace
+from fastkv.errors import BadBackup, NoSpace
 from fastkv.storage.backup_format import StreamInfo
 from tests.storage.backups import KEYS, META, files_no_longer_than, names, save, save_portably
 from tests.storage.stores import OpenStore
@@ -35,25 +35,14 @@ def test_both_writers_produce_the_same_file(tmp_path: Path, sent: Sent) -> None:
 def test_an_invalid_stream_leaves_no_file(tmp_path: Path, sent: Sent) -> None:
     info, content = sent
     counters = META.applied_index.to_bytes(8, "little") + META.applied_term.to_bytes(8, "little")
-    for announced, received, message in (
-        (info, content[:-1], "backup size mismatch"),
-        (info, bytes(len(content)), "not an LMDB file"),
-        (info, content[:8192].ljust(len(content), b"\0"), "cannot read its meta record"),
-        (info, content.replace(counters, bytes(16)), "wrong checksum"),
-        (replace(info, state_hash=1), content, "does not match the announced"),
-        (replace(info, kind="other"), content, "unsupported kind 'other'"),
+    for received, message in (
+        (bytes(len(content)), "not an LMDB file"),
+        (content[:8192].ljust(len(content), b"\0"), "cannot read its meta record"),
+        (content.replace(counters, bytes(16)), "wrong checksum"),
     ):
         with pytest.raises(BadBackup, match=message):
-            save_portably(tmp_path, announced, received)
+            save_portably(tmp_path, info, received)
         assert names(tmp_path) == []
-
-
-def test_an_existing_file_is_kept(tmp_path: Path, sent: Sent) -> None:
-    (tmp_path / "portable").write_text("older")
-    with pytest.raises(BackupExists):
-        save_portably(tmp_path, *sent)
-    assert (tmp_path / "portable").read_text() == "older"
-    assert names(tmp_path) == ["portable"]
 
 
 @pytest.mark.parametrize("excess_bytes", [-5000, 100], ids=["in the state", "in the trailer"])

@@ -366,13 +366,6 @@ def tree_count(bytes head not None, uint8_t number=0):
     return tree_in(head, None, number).count
 
 
-def head_meta(bytes head not None):
-    """Return the state that a collection's type keeps in the head."""
-    cdef Head parts
-    split_head(borrow(head), &parts)
-    return key_bytes(parts.meta)
-
-
 def score_of(bytes encoded not None):
     """Decode the score at the start of a key or value of a sorted set."""
     if len(encoded) < SCORE_BYTES:

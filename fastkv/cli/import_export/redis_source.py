@@ -13,9 +13,7 @@ from typing import Any
 
 from fastkv.cli.import_export.collection_reader import (
     PAGE_SIZES,
-    Argument,
     CollectionReader,
-    ReplyError,
     is_same_stream,
 )
 from fastkv.cli.import_export.elements import TYPES, Elements
@@ -27,7 +25,7 @@ from fastkv.cli.import_export.records import (
     refused_key,
 )
 from fastkv.cli.import_export.redis_url import RedisUrl, parse_url
-from fastkv.wire.resp import Command, encode_command
+from fastkv.wire.resp import Argument, Command, ReplyError, encode_command
 
 SCAN_COUNT = 1000
 SMALL_ELEMENTS = 100

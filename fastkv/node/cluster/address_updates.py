@@ -1,4 +1,4 @@
-"""Membership updates that the leader proposes on its own: disk IDs, changed addresses and the protocol version.
+"""Records the new address of a member that has moved.
 
 Each node reports the address from its own configuration. That address may be unreachable for others, for example behind
 a port mapping or if it is `localhost`. The leader therefore records a reported address only if every link to the member
@@ -8,10 +8,7 @@ disk ID, so the node at the new address is the same member.
 
 from __future__ import annotations
 
-from fastkv.node.cluster.admin import Admin
 from fastkv.node.cluster.gossip import Gossip
-from fastkv.node.cluster.members import Members
-from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.raft import LEADER, ChangeRefused, Member, Raft, RecordAddress
 
@@ -58,20 +55,3 @@ class AddressUpdater:
         reported = [status.reached for status in statuses if status is not None and status.applied_index >= known]
         links = [self._transport.reached, *reported]
         return {reached[node_id] for reached in links if node_id in reached}
-
-
-class MemberUpdater:
-    """Proposes membership updates one at a time, each after the previous one is committed."""
-
-    def __init__(self, members: Members, addresses: AddressUpdater, versions: VersionTracker, admin: Admin) -> None:
-        self._members = members
-        self._addresses = addresses
-        self._versions = versions
-        self._admin = admin
-
-    def propose_updates(self, now: int) -> None:
-        """Propose the next pending update. Called every few ticks."""
-        self._members.record_disks()
-        if not self._admin.has_scheduled_change:       # these would make the scheduled change fail
-            self._addresses.propose_update(now)
-            self._versions.propose_update(now)

@@ -73,8 +73,8 @@ class AuthChanges:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
         if changed.min_version > self._raft.membership.version:
-            reason = DATABASES_UNSUPPORTED if changed.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
-            deliver(Status.UNSUPPORTED, {"error": reason})
+            text = DATABASES_UNSUPPORTED if changed.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
+            deliver(Status.UNSUPPORTED, {"error": text})
             return
         builder = BatchBuilder()
         builder.append(Kind.ENTRY_RULES, rules.version.to_bytes(8, "little") + document)

@@ -179,12 +179,9 @@ class SnapshotFetcher:
 
     def cancel(self) -> None:
         """Stop fetching. The received bytes stay on disk, so another fetch can resume from them."""
-        if self._incoming is not None:
-            self._incoming.close()
+        self._reset()
         self._sources.clear()
         self._is_full, self._newer_index = False, 0
-        self._info = self._incoming = None
-        self._out_of_order.clear()
         self._finishing = False
 
     def peer_lost(self, node_id: str) -> None:

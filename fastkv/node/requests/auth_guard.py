@@ -12,36 +12,12 @@ apply to each write. Admin requests carry the same stamp.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
 
-from fastkv._core.codes import Status
-from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
 from fastkv.raft import LEADER, Raft
 
 MAX_STAMP = 0xFFFF
 """A stamp must fit the 16-bit code of a frame, in which 0 means no stamp."""
-
-
-class WaitingWrites(Protocol):
-    """Writes that are not yet in the log."""
-
-    def refuse_waiting(self, status: int) -> None:
-        """Fail all of them with `status`."""
-
-
-class WaitingReads(Protocol):
-    """Reads that are not yet served."""
-
-    def refuse_all(self, status: int) -> None:
-        """Fail all of them with `status`."""
-
-
-class OpenWatches(Protocol):
-    """The open watches."""
-
-    def close(self) -> None:
-        """Close all watches. Clients that still have permission resume immediately."""
 
 
 class AuthGuard:
@@ -57,19 +33,6 @@ class AuthGuard:
         self._recovered_index = raft.log.last_index
         self.on_auth_change: Callable[[], object] = lambda: None
         """Called when an auth change is applied, before the requests in flight are rejected."""
-
-    def attach(self, ingress: Ingress, writes: WaitingWrites, reads: WaitingReads, watches: OpenWatches) -> None:
-        """Register the components whose pending requests are rejected on an auth change."""
-        self._ingress, self._writes, self._reads, self._watches = ingress, writes, reads, watches
-
-    def changed(self) -> None:
-        """Handle an applied auth change: reject the pending requests and close the watches."""
-        self.on_auth_change()     # first: a refused request or a closed watch may send its next request immediately
-        if self.auth_required:
-            self._ingress.refuse_open_writes(Status.OVERLOADED)     # they would get the new version's stamp
-            self._writes.refuse_waiting(Status.OVERLOADED)
-            self._reads.refuse_all(Status.OVERLOADED)
-            self._watches.close()
 
     @property
     def document(self) -> bytes:

@@ -14,7 +14,6 @@ from fastkv._core.redis.collection import (
     MemoryPages,
     encode_score,
     hashed,
-    head_meta,
     read_tree,
     score_of,
     tree_count,
@@ -77,7 +76,7 @@ def test_a_small_collection_is_entirely_in_its_head():
     engine = LocalEngine()
     engine("RPUSH k a b c")
     head = head_of(engine)
-    assert (engine.private_records, tree_count(head), tree_count(head, 3), head_meta(head)) == (0, 3, 0, b"")
+    assert (engine.private_records, tree_count(head), tree_count(head, 3)) == (0, 3, 0)
     assert read_tree(head, Pages(), start=1, stop=10) == [(b"", b"b"), (b"", b"c")]
     for length in range(len(head)):
         with pytest.raises(CorruptCollection):

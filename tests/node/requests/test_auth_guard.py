@@ -71,6 +71,6 @@ def test_an_admin_request_admitted_under_other_rules_is_rejected(leader: Bench) 
 
 def test_a_write_admitted_just_before_new_rules_does_not_get_their_stamp(leader: Bench) -> None:
     answers = leader.ask(Opcode.PUT, PUT)
-    leader.node.guard.changed()
+    leader.node._auth_changed()
     leader.node.pump()
     assert [answer[0] for answer in answers] == [Status.OVERLOADED]

@@ -33,7 +33,6 @@ from fastkv._core.redis.tree cimport Tree
 from fastkv._core.state.changes.key_events cimport EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.state.pages cimport load_big_endian, store_big_endian
 
-from fastkv._core.redis.collection import head_meta, read_tree
 from fastkv._core.redis.errors import ReplyError
 
 cdef enum:
@@ -579,46 +578,3 @@ cdef class References:
             self.stream.c.workspace.spend(2)
             delete_pending(self.stream, self.numbers[at:at + NUMBER_BYTES], entry_id)
         return 0
-
-
-# -- reading a stream outside the engine -------------------------------------------------------------------------------
-
-def read_entries(bytes head not None, pages, Py_ssize_t start=0, stop=None):
-    """Return the entries at the positions [start, stop), each as its ID and a flat list of fields and values."""
-    return [(format_id(key), unpack_fields(value)) for key, value in read_tree(head, pages, 0, start, stop)]
-
-
-def describe_stream(bytes head not None, pages, bint with_entries=True):
-    """Return all that a stream holds. IDs are text. Without `with_entries`, the list of entries is empty."""
-    cdef Stream stream = Stream.__new__(Stream)
-    cdef Group group
-    cdef Consumer consumer
-    cdef Pending pending
-    cdef bytes key, value
-    cdef dict groups = {}
-    meta = head_meta(head)
-    decode_meta(stream, borrow(meta))
-    names = read_tree(head, pages, 1)
-    for key, value in names:
-        if key.startswith(b"g"):
-            group = decode_group(key[1:], value)
-            groups[group.number] = {
-                "name": group.name, "last_id": format_id(group.last_id), "consumers": [], "pending": [],
-                "entries_read": None if group.entries_read == UNKNOWN else group.entries_read,
-            }
-    for key, value in names:
-        if key.startswith(b"c"):
-            consumer = decode_consumer(key[1 + NUMBER_BYTES:], value)
-            groups[key[1:1 + NUMBER_BYTES]]["consumers"].append(
-                {"name": consumer.name, "seen_ms": consumer.seen_ms, "active_ms": consumer.active_ms})
-    for key, value in read_tree(head, pages, 2):
-        pending = decode_pending(key[NUMBER_BYTES:], value)
-        groups[key[:NUMBER_BYTES]]["pending"].append({
-            "id": format_id(key), "consumer": pending.consumer_name, "delivered_ms": pending.delivered_ms,
-            "deliveries": pending.deliveries,
-        })
-    return {
-        "last_id": format_id(stream.last_id()), "max_deleted_id": format_id(stream.max_deleted_id()),
-        "entries_added": stream.entries_added, "entries": read_entries(head, pages) if with_entries else [],
-        "groups": list(groups.values()),
-    }

@@ -8,10 +8,8 @@ from contextlib import closing
 
 import pytest
 
-from fastkv._core.codes import RECORD_HEADER_BYTES, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.redis.commands.stream_state import describe_stream, read_entries
-from fastkv._core.redis.workspace import Workspace
 from fastkv.service.principal import Caller
 from tests.api.redis.real_redis import REDIS_8, RealRedis
 from tests.core.redis.differential import DATABASES, Comparison, Parsed, installed, kind_only, parse
@@ -396,27 +394,6 @@ def test_trimming_and_destroying_groups_frees_their_pages(local):
     assert local.private_records == 1       # the last collection ID
 
 
-def stored(local, key):
-    return local.table.get(key)[RECORD_HEADER_BYTES:], Workspace(local.table)
-
-
-def test_a_stream_is_described_outside_the_engine(local):
-    local.multi(*(f"xadd s {ms} f {ms}" for ms in range(1, 301)))
-    local.multi("xgroup create s g 0", "xgroup create s h 7", "xreadgroup group g c count 1 streams s >", "xdel s 300")
-    head, pages = stored(local, b"s")
-    consumers = [{"name": b"c", "seen_ms": local.now_ms, "active_ms": local.now_ms}]
-    pending = [{"id": b"1-0", "consumer": b"c", "delivered_ms": local.now_ms, "deliveries": 1}]
-    assert describe_stream(head, pages) == {
-        "last_id": b"300-0", "max_deleted_id": b"300-0", "entries_added": 300,
-        "entries": [(b"%d-0" % ms, [b"f", b"%d" % ms]) for ms in range(1, 300)],
-        "groups": [
-            {"name": b"g", "last_id": b"1-0", "entries_read": 1, "consumers": consumers, "pending": pending},
-            {"name": b"h", "last_id": b"7-0", "entries_read": None, "consumers": [], "pending": []},
-        ],
-    }  # fmt: skip
-    assert read_entries(head, pages, 298, 1000) == [(b"299-0", [b"f", b"299"])]
-
-
 def test_commands_rebuild_a_stream_whose_pending_entries_were_deleted(local):
     local.multi(*(f"xadd s {ms} f v" for ms in range(1, 5)), "xgroup create s g 0", "xgroup createconsumer s g idle")
     local.multi("xreadgroup group g c count 3 streams s >", "xtrim s maxlen 3", "xdel s 3", "xclaim s g c 0 2 time 7")
@@ -426,4 +403,4 @@ def test_commands_rebuild_a_stream_whose_pending_entries_were_deleted(local):
         "xclaim t g c 0 2 time 7 retrycount 2 force justid", "xtrim t minid 2", "xdel t 3",
         "xsetid t 4 entriesadded 4 maxdeletedid 3",
     )  # fmt: skip
-    assert describe_stream(*stored(local, b"t")) == describe_stream(*stored(local, b"s"))
+    assert local("xinfo stream t full") == local("xinfo stream s full")
