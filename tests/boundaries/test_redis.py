@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from fastkv.api.redis.dispatch import COMMANDS
-from tests.api.redis.real_redis import end_of, request
+from tests.api.redis.real_redis import request
 from tests.boundaries.redis_arguments import CONTENT, LUA_FUNCTIONS, TEXTS, command_line, encoded, lua_call
+from tests.reference.resp import split_replies
 from tests.seeds import seeds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("Redis boundaries")]
@@ -23,7 +24,6 @@ TIMEOUT_S = 60
 POLL_S = 0.01
 END = b"$10\r\nend of all\r\n"
 FAILURE = re.compile(rb"internal error|^-(UNCERTAIN|LOADING|NOTDONE)", re.MULTILINE)
-AGGREGATE = re.compile(rb"([*%~>])(\d+)\r\n")
 ANY_NUMBER_OF_REPLIES = {
     "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "client|reply", "monitor",
 }  # fmt: skip
@@ -54,25 +54,7 @@ class Connection:
             more = self.socket.recv(1 << 20)
             received += more
             self.is_open = bool(more)
-        data, replies, at = bytes(received).removesuffix(END).removesuffix(b"+RESET\r\n"), [], 0
-        while at < len(data):
-            end = end_of_reply(data, at)
-            assert end is not None, f"an incomplete reply to {shown(commands)}: {data[at : at + 200]!r}"
-            replies.append(data[at:end])
-            at = end
-        return replies
-
-
-def end_of_reply(data, at):
-    """Like `end_of`, but without recursion: a table that contains itself gives a very deep reply."""
-    missing = 1
-    while missing and at is not None:
-        missing -= 1
-        if header := AGGREGATE.match(data, at):
-            missing, at = missing + int(header[2]) * (2 if header[1] == b"%" else 1), header.end()
-        else:
-            at = end_of(data, at)
-    return at
+        return split_replies(bytes(received).removesuffix(END).removesuffix(b"+RESET\r\n"))
 
 
 def shown(commands):

@@ -10,7 +10,6 @@ import redis
 import yaml
 
 from fastkv._core.operations import OPERATIONS
-from fastkv.version import PROTOCOL_VERSION
 from tests.deploy import label_lists
 from tests.deploy.alert_cases import CASES, Fires, Quiet
 from tests.deploy.monitoring import EVERY_RULE, RULES
@@ -18,7 +17,6 @@ from tests.deploy.promtool import ALERTS, DEPLOY, promtool
 from tests.e2e.redis_collections import raw_redis
 from tests.e2e.scrape import Scrape
 from tests.failures_page import ALERT_SECTIONS
-from tests.fixtures.features import wait_for_version
 from tests.framework.cluster import eventually, running_cluster
 
 
@@ -123,7 +121,6 @@ def test_the_write_alert_selects_a_push_that_fails_on_a_real_node(tmp_path: Path
 
     with running_cluster(tmp_path, 3) as cluster:
         node, followers = cluster.leader(), cluster.followers()
-        wait_for_version(node, PROTOCOL_VERSION)
         with raw_redis(node) as call:
             assert call("LPUSH", "jobs", "a") == 1
             for follower in followers:

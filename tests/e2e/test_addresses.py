@@ -5,15 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 import fastkv
 from fastkv.chaos.ports import free_ports
-from fastkv.version import PROTOCOL_VERSION
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -25,21 +23,6 @@ Ports = dict[str, tuple[int, int]]
 def come_back(cluster: Cluster, ports: Ports) -> Cluster:
     """The nodes at other ports, by a new configuration. All have to be stopped; none is started."""
     return Cluster(cluster.directory, ports=[port for name in cluster.nodes for port in ports[name]])
-
-
-@contextmanager
-def acquainted(directory: Path) -> Iterator[Cluster]:
-    """A cluster whose log has the disks of its members: by them they are known wherever they are.
-
-    The version is what the leader notes after them.
-    """
-    with running_cluster(directory) as cluster:
-        for node in cluster:
-            eventually(
-                lambda at=node: at.status().get("protocol_version") == PROTOCOL_VERSION,
-                within_s=30, what="the version that all speak",
-            )  # fmt: skip
-        yield cluster
 
 
 def ports_of(cluster: Cluster) -> Ports:
@@ -78,7 +61,7 @@ def one_new(ports: Ports) -> Ports:
 @pytest.mark.parametrize("moved", [all_new, two_swapped, all_in_turn, one_new])
 @pytest.mark.sample
 def test_the_log_records_the_members_addresses(tmp_path: Path, moved: Callable[[Ports], Ports]) -> None:
-    with acquainted(tmp_path) as before:
+    with running_cluster(tmp_path) as before:
         assert before.nodes["node-1"].put("k", "before")[0] == 201
         for node in before:
             assert node.stop() == 0
@@ -97,7 +80,7 @@ def test_the_log_records_the_members_addresses(tmp_path: Path, moved: Callable[[
 
 
 def test_an_isolated_node_logs_the_addresses_that_it_tries(tmp_path: Path) -> None:
-    with acquainted(tmp_path) as before:
+    with running_cluster(tmp_path) as before:
         for node in before:
             assert node.stop() == 0
         ports = all_new(ports_of(before))
@@ -153,7 +136,7 @@ def test_an_unresponsive_name_server_blocks_no_node(tmp_path: Path) -> None:
 
 
 def test_a_move_that_is_announced_ahead_is_not_contradicted(tmp_path: Path) -> None:
-    with acquainted(tmp_path) as cluster:
+    with running_cluster(tmp_path) as cluster:
         moving = cluster.followers()[0]
         raft_port, http_port = free_ports(2)
         asked = {"raft": f"127.0.0.1:{raft_port}", "http": f"127.0.0.1:{http_port}"}

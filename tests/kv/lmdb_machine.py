@@ -4,37 +4,24 @@ from __future__ import annotations
 
 import struct
 
-from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import CommandFlag, Kind, Opcode, Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
-from fastkv.kv.checkpointer import CheckpointPolicy
-from fastkv.kv.state_machine import StateMachine
 from fastkv.raft import Membership
 from fastkv.wire.transactions import encode_lease_argument, kind_of
-from tests.kv.machine import segment
+from tests.kv.machine import Driver
 from tests.reference.txn_codec import Step, Transaction
 
 LEASE = 7
 FAILS = Step(Opcode.PUT, encode_command(Kind.ENTRY_PUT, b"~", b"", lease=99))
 
 
-class Machine:
-    """Applies entries to their end, and calls `on_pause` whenever one has paused."""
+class Machine(Driver):
+    """A state machine on an `OpenStore`, whose callbacks it runs."""
 
-    def __init__(self, opened, **options):
+    def __init__(self, opened, policy=None, cache_bytes=1 << 16, **options):
+        super().__init__(opened.store, policy, cache_bytes=cache_bytes, **options)
         self.opened = opened
-        self.machine = StateMachine(opened.store, CheckpointPolicy(), cache_bytes=1 << 16, **options)
-        self.table = self.machine.table
-        self.on_pause = lambda: None
-
-    def apply(self, *entries):
-        results, run = WriteBuffer(), segment(self.machine.applied_index + 1, *entries)
-        while self.machine.applied_index < run.last_index:
-            self.machine.apply(run, self.machine.applied_index + 1, run.last_index, results)
-            if self.machine.is_applying:
-                self.on_pause()
-        return results.take()
 
     def agree(self, **limits):
         """Apply a membership with these limits, and the defaults of the others."""
@@ -52,11 +39,11 @@ class Machine:
         self.machine.checkpointer.start()
         self.finish_checkpoint()
 
-    def finish_checkpoint(self):
+    def finish_checkpoint(self, *, may_fail=False):
         while self.machine.checkpointer.is_writing:
             self.opened.run_one()
-        assert self.machine.checkpointer.error is None
-        while self.table.is_flushing:
+        assert may_fail or self.checkpointer.error is None
+        while self.table.is_flushing and not self.checkpointer.is_pending:
             self.machine.tick()
 
 

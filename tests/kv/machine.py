@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
@@ -11,6 +12,7 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.scanner import Page
 from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.store import Store
 from fastkv.raft_log_types import Segment
 from fastkv.wire.client import ScanRequest
 from tests.sim.memory_store import MemoryStore, StoredState
@@ -34,7 +36,39 @@ def segment(first_index: int, *entries: tuple[int, bytes], term: int = 1) -> Seg
     return Segment(first_index, term, builder.take())
 
 
-class Harness:
+class Driver:
+    """Drives a state machine on any store."""
+
+    def __init__(self, store: Store, policy: CheckpointPolicy | None = None, **options: Any) -> None:
+        self.store, self.machine = store, StateMachine(store, policy or CheckpointPolicy(), **options)
+        self.table, self.checkpointer = self.machine.table, self.machine.checkpointer
+        self.on_pause: Callable[[], object] = lambda: None
+
+    def apply(self, *entries: tuple[int, bytes], term: int = 1) -> bytes:
+        """Apply entries to their end, and return their encoded results. Call `on_pause` whenever one has paused."""
+        results, run = WriteBuffer(), segment(self.machine.applied_index + 1, *entries, term=term)
+        while self.machine.applied_index < run.last_index:
+            self.machine.apply(run, self.machine.applied_index + 1, run.last_index, results)
+            if self.machine.is_applying:
+                self.on_pause()
+        return results.take()
+
+    def fill(self, *named: bytes) -> None:
+        self.apply(*(put(key, b"v-" + key) for key in named))
+
+    def ticks(self, count: int) -> None:
+        for _ in range(count):
+            self.machine.tick()
+
+    def scan(self, *, max_items: int = 1000, max_bytes: int = 1 << 20, **question: object) -> Page:
+        return self.machine.scanner.scan(ScanRequest(**question), max_items=max_items, max_bytes=max_bytes)  # type: ignore[arg-type]
+
+    def contents(self) -> list[tuple[bytes, bytes]]:
+        with self.machine.scanner.open_view() as view:
+            return list(view.items())
+
+
+class Harness(Driver):
     """The state machine, its store, and the disk, which outlives both."""
 
     def __init__(
@@ -49,37 +83,14 @@ class Harness:
         **policy: int,
     ) -> None:
         self.disk = disk or StoredState()
-        self.store = MemoryStore(self.disk, is_cold=is_cold)
-        self.machine = StateMachine(
-            self.store, CheckpointPolicy(**policy), max_views=max_views, max_view_bytes=max_view_bytes,
-            view_ttl_ticks=5, first_view_id=first_view_id, cache_bytes=cache_bytes,
+        super().__init__(
+            MemoryStore(self.disk, is_cold=is_cold), CheckpointPolicy(**policy), max_views=max_views,
+            max_view_bytes=max_view_bytes, view_ttl_ticks=5, first_view_id=first_view_id, cache_bytes=cache_bytes,
         )  # fmt: skip
-        self.checkpointer = self.machine.checkpointer
-
-    def apply(self, *entries: tuple[int, bytes], term: int = 1) -> bytes:
-        """Apply entries at the next indexes, and return their encoded results."""
-        results = WriteBuffer()
-        run = segment(self.machine.applied_index + 1, *entries, term=term)
-        self.machine.apply(run, run.first_index, run.last_index, results)
-        return results.take()
-
-    def fill(self, *named: bytes) -> None:
-        self.apply(*(put(key, b"v-" + key) for key in named))
-
-    def ticks(self, count: int) -> None:
-        for _ in range(count):
-            self.machine.tick()
 
     def checkpoint(self) -> None:
         self.machine.checkpointer.start()
         self.store.complete()
-
-    def scan(self, *, max_items: int = 1000, max_bytes: int = 1 << 20, **question: object) -> Page:
-        return self.machine.scanner.scan(ScanRequest(**question), max_items=max_items, max_bytes=max_bytes)  # type: ignore[arg-type]
-
-    def contents(self) -> list[tuple[bytes, bytes]]:
-        with self.machine.scanner.open_view() as view:
-            return list(view.items())
 
 
 def keys_of(page: Page) -> list[bytes]:

@@ -86,7 +86,7 @@ def test_a_checkpoint_excludes_an_entry_that_waits_for_a_fetch() -> None:
     for again in put(b"y"), put(b"z"):
         machine.checkpoint()                # what the checkpoint before has written is in no memtable then
         assert apply(machine, again)[0] == reference.apply([again])
-    machine.apply(write)
+    machine.machine.apply(segment(6, write), 6, 6, WriteBuffer())
     assert machine.machine.waiting_for_fetch
     machine.checkpoint()
     assert machine.machine.state_hash == reference.state_hash

@@ -40,15 +40,15 @@ def test_any_sequence_of_operations_matches_the_reference(tmp_path: Path, seed: 
             entries = [random_entry(rng) for _ in range(rng.randint(1, 5))]
             log += entries
             assert life.apply(*entries) == reference.apply(entries)
-        elif dice < 0.7 and not life.writing:
-            life.start_checkpoint()
+        elif dice < 0.7 and not life.checkpointer.is_writing:
+            life.checkpointer.start()
         elif dice < 0.78:
             life.finish_checkpoint()
         elif dice < 0.95:
             if listing is None:
                 listing = b"", rng.random() < 0.5, [], reference.view()
             cursor, reverse, items, state = listing
-            page = life.page(cursor, rng.randint(1, 4), reverse)
+            page = life.scan(cursor=cursor, limit=rng.randint(1, 4), reverse=reverse)
             items.append(page.items)
             assert page.revision == state.revision
             listing = (page.cursor, reverse, items, state) if page.cursor else None
@@ -75,7 +75,7 @@ def test_writes_continue_while_a_client_scans_constantly(tmp_path: Path) -> None
     for _ in range(400):
         life.machine.tick()
         try:
-            cursor = life.page(cursor, 1, reverse=False).cursor
+            cursor = life.scan(cursor=cursor, limit=1).cursor
         except CursorExpired:
             cursor = b""
             expired += 1
@@ -85,8 +85,8 @@ def test_writes_continue_while_a_client_scans_constantly(tmp_path: Path) -> None
             start = life.machine.applied_index
             life.apply(*(put(b"%06d" % (start + number), bytes(1000)) for number in range(10)))
         if life.machine.checkpointer.is_due:
-            life.start_checkpoint()
-            life.finish_checkpoint()
+            life.checkpointer.start()
+            life.finish_checkpoint(may_fail=True)
     # 4 MB through a map of 128 KiB: it doubles some five times, each time after one try and at most a listing's end.
     assert life.machine.checkpointer.stored_index > 2500
     assert 1 <= expired <= 8

@@ -64,7 +64,7 @@ def test_reads_and_counts_match_a_model_during_writes_and_checkpoints(tmp_path, 
             state.apply(put(key, model[key]))
         past[machine.revision] = dict(model)
         if rng.random() < 0.02:
-            state.finish_checkpoint() if state.writing else state.start_checkpoint()
+            state.finish_checkpoint() if state.checkpointer.is_writing else state.checkpointer.start()
             machine.tick()
 
     try:

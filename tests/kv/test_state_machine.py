@@ -19,14 +19,6 @@ from tests.sim.memory_store import StoredState
 # -- applying --------------------------------------------------------------------------------------------------------
 
 
-def test_results_match_the_reference() -> None:
-    harness, reference = Harness(), State()
-    entries = [put(b"a", b"1"), (Kind.NOOP, b""), delete(b"b"), put(b"a", b"2"), delete(b"a")]
-    assert harness.apply(*entries) == reference.apply(entries)
-    machine = harness.machine
-    assert (machine.applied_index, machine.applied_term, machine.revision, machine.key_count) == (5, 1, 3, 0)
-
-
 @pytest.mark.parametrize("first", [0, 1, 2, 4, 5])
 def test_entries_are_applied_once_and_in_order(first: int) -> None:
     harness = Harness()
@@ -210,25 +202,6 @@ def test_a_checkpoint_is_the_state_as_it_was_at_its_start() -> None:
         applied_index=2, applied_term=2, revision=2, key_count=2, state_hash=hash_of(expected)
     )
     assert (harness.checkpointer.stored_index, harness.checkpointer.completed) == (2, 1)
-
-
-def test_a_restart_resumes_from_the_last_checkpoint() -> None:
-    """Replay from the applied index gives the same state, and no command counts twice."""
-    harness, reference = Harness(), State()
-    entries = [put(b"a", b"1"), put(b"b"), delete(b"a"), put(b"b", b"2"), put(b"c")]
-    reference.apply(entries)
-    harness.apply(*entries[:2])
-    harness.checkpoint()
-    harness.apply(*entries[2:4])
-    harness.checkpointer.start()
-    harness.store.close()  # as in a crash: what was under way is lost
-
-    again = Harness(harness.disk)
-    assert (again.machine.applied_index, again.machine.checkpointer.stored_index, again.machine.revision) == (2, 2, 2)
-    again.apply(*entries[2:])
-    assert again.contents() == [(key, record.encode()) for key, record in reference.view().items()]
-    assert (again.machine.revision, again.machine.key_count) == (reference.revision, len(reference.records))
-    assert again.machine.state_hash == reference.state_hash
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -215,6 +215,12 @@ class Bench:
     def get(self, key: bytes, consistency: int = 0) -> list[Answer]:
         return self.ask(Opcode.GET, encode_get(key, consistency))
 
+    def redis(self, *arguments, writes=True):
+        answers, commands = [], self.node.commands.ingress
+        batch = commands.open_writes() if writes else commands.open_reads()
+        batch.add(self.sink, self.sink.expect(lambda *answer: answers.append(answer)), [list(arguments)])
+        return answers
+
     def lead(self, *, acknowledged: bool = True) -> None:
         """Become leader of term 1 with node-2's vote, and by default have all followers acknowledge the no-op."""
         self.node.raft.campaign()

@@ -6,9 +6,11 @@ from typing import Any
 
 import orjson
 
-from fastkv._core.codes import Opcode
+from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
 from fastkv.raft import Message
-from fastkv.raft.messages import APPEND_REPLY
+from fastkv.raft.messages import APPEND, APPEND_REPLY
+from fastkv.wire.peer import encode_forward
+from tests.kv.machine import segment
 from tests.node.conftest import Bench
 
 STATUS: dict[str, Any] = {
@@ -35,3 +37,17 @@ def change_rules(bench: Bench, **change: object) -> list[int]:
     bench.node.admin(asked, lambda status, _: outcome.append(status))
     bench.node.pump()
     return outcome
+
+
+def append(bench: Bench, *entries: tuple[int, bytes], commit: int = 0) -> None:
+    """Deliver the next entries from node-2, the leader of term 1."""
+    log = bench.node.raft.log
+    segments = [segment(log.last_index + 1, *entries)]
+    bench.receive(Message(APPEND, "node-2", "node-1", 1, log.last_index, log.last_term, commit, segments=segments))
+
+
+def forward(bench: Bench, *entries: tuple[int, bytes], stamp: int = 0) -> None:
+    """Deliver a batch that node-3 forwards with the ID 9."""
+    body = encode_forward(9, segment(1, *entries).batch)[FRAME_HEADER_BYTES:]
+    bench.node.peer_frame("node-3", Opcode.FORWARD, stamp, 9, body)
+    bench.node.pump()

@@ -8,8 +8,6 @@ from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Answer, Bench
 
-NEWEST = PROTOCOL_VERSION
-
 
 def ending(ttl_ms: int, key: bytes = b"k") -> bytes:
     return encode_command(Kind.ENTRY_PUT, key, b"v", lease=TTL_FLAG | ttl_ms)

@@ -8,12 +8,12 @@ import pytest
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.store import StoreFull
 from fastkv.raft import Message
-from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY
-from fastkv.raft_log_types import Segment
+from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY
+from tests.kv.machine import put
 from tests.node.conftest import Bench
+from tests.node.peers import append
 from tests.reference.txn_codec import Transaction, scan
 
 VALUE = b"v" * 80
@@ -24,10 +24,7 @@ ENTRIES = 100
 def test_a_follower_answers_heartbeats_while_it_applies_a_backlog() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=ITERATION_BYTES)
     bench.follow()
-    puts = BatchBuilder()
-    for number in range(ENTRIES):
-        puts.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k%d" % number, VALUE))
-    bench.receive(Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, puts.take())]))
+    append(bench, *(put(b"k%d" % number, VALUE) for number in range(ENTRIES)))
     bench.sync()
     iterations = 0
     while bench.machine.applied_index < ENTRIES:
@@ -162,11 +159,8 @@ def test_a_node_that_applies_entries_in_every_tick_is_under_load_although_it_pum
     history, maintained = bench.machine.table.history, []
     before = history.now
     for index in range(6):
-        put = BatchBuilder()
-        put.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", VALUE))
-        segments = [Segment(index + 1, 1, put.take())]
         bench.node.idle.pumps = 0
-        bench.receive(Message(APPEND, "node-2", "node-1", 1, index, min(index, 1), index + 1, segments=segments))
+        append(bench, put(b"k", VALUE), commit=index + 1)
         assert (bench.node.idle.pumps, bench.machine.applied_index) == (1, index + 1)
         bench.node.tick()
         maintained.append(history.now - before)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Kind
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.raft import Member, Membership, Message
 from fastkv.raft.leader import NOOP_KIND
-from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, SNAPSHOT
-from fastkv.raft_log_types import Segment
+from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY, SNAPSHOT
+from tests.node import peers
 from tests.node.conftest import Bench
 from tests.node.peers import acknowledge, receive_status
 
@@ -19,10 +18,7 @@ def failed(bench: Bench) -> set[str]:
 
 
 def append(bench: Bench, kind: int = NOOP_KIND, body: bytes = b"") -> None:
-    builder, log = BatchBuilder(), bench.node.raft.log
-    builder.append(kind, body)
-    segments = [Segment(log.last_index + 1, 1, builder.take())]
-    bench.receive(Message(APPEND, "node-2", "node-1", 1, log.last_index, log.last_term, segments=segments))
+    peers.append(bench, (kind, body))
     bench.sync()
 
 

@@ -6,13 +6,12 @@ import orjson
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS
 from fastkv.raft import Message
-from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, READ_INDEX, READ_INDEX_REPLY
-from fastkv.raft_log_types import Segment
+from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY, READ_INDEX, READ_INDEX_REPLY
+from tests.kv.machine import put
 from tests.node.conftest import RECORD, Bench
+from tests.node.peers import append
 from tests.node.single import age_ms
 
 
@@ -76,11 +75,9 @@ def test_a_follower_asks_the_leader_and_waits_until_it_has_applied(three: Bench)
     three.node.pump()
     (question,) = three.wire.messages()
     assert (question.kind, question.to) == (READ_INDEX, "node-2")
-    builder = BatchBuilder()
-    builder.append(1, encode_command(1, b"a", b"1"))
     three.receive(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=1, commit=1, context=question.context))
     assert answer == [], "confirmed, but not applied here"
-    three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, builder.take())]))
+    append(three, put(b"a", b"1"), commit=1)
     assert answer == [(Status.OK, 0, 0, RECORD.pack(1, 1, 1, 0) + b"1")]
 
 
@@ -221,9 +218,7 @@ def test_the_age_of_a_leader_that_slept_is_that_of_its_last_quorum_contact() -> 
 def test_no_checkpoint_includes_entries_that_the_local_log_may_lose(three: Bench) -> None:
     """The store must never be ahead of the node's own log: a crash would leave a hole between them."""
     three.follow()
-    builder = BatchBuilder()
-    builder.append(1, encode_command(1, b"a", b"1"))
-    three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, builder.take())]))
+    append(three, put(b"a", b"1"), commit=1)
     assert three.machine.applied_index == 1, "committed by the others, applied here"
     for _ in range(60):
         three.follow()

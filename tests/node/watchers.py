@@ -6,13 +6,12 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.requests.watches import Watch, WatchFilter, WatchRegistry
-from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import Step, encode_transaction
 from fastkv.wire.watches import Event, decode_events
+from tests.kv.machine import segment
 from tests.reference.state_machine import State
 from tests.sim.memory_store import MemoryStore, StoredState
 
@@ -31,10 +30,8 @@ class Node:
         self.reference = State()
 
     def apply(self, kind: int, body: bytes) -> None:
-        builder = BatchBuilder()
-        builder.append(kind, body)
         index = self.machine.applied_index + 1
-        self.machine.apply(Segment(index, 1, builder.take()), index, index, None)
+        self.machine.apply(segment(index, (kind, body)), index, index, None)
         self.reference.apply_one(kind, body)
 
     def put(self, *keys: bytes, value: bytes = b"v") -> None:

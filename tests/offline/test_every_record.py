@@ -65,8 +65,7 @@ def origin(tmp_path_factory: pytest.TempPathFactory) -> Origin:
                 state.machine.apply(run, run.first_index, run.last_index, WriteBuffer())
             log.commit = run.last_index
             write(log.wal, hard_state=HardState(1, "", run.last_index))
-            state.start_checkpoint()
-            state.finish_checkpoint()
+            state.checkpoint()
             stream = begin(state.opened)
             content = take_all(state.opened, stream)
             save(path, stream.info, content, name)

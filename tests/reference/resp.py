@@ -1,8 +1,10 @@
-"""Reference implementation of `fastkv._core.frontend.resp`, which parses a complete stream in one call."""
+"""Reference implementation of `fastkv._core.frontend.resp`, and the tests' own framing of replies."""
 
 from __future__ import annotations
 
 import re
+from io import BytesIO
+from typing import BinaryIO
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
 WORD = re.compile(rb"[^ \t\r\n\"']*")
@@ -111,3 +113,25 @@ def inline(stream: bytes) -> tuple[list[bytes], bytes] | None:
 def unescape(escape: re.Match[bytes]) -> bytes:
     """Return the byte that an escape sequence represents."""
     return bytes.fromhex(escape[1].decode()) if escape[1] else LETTERS.get(escape[2], escape[2])
+
+
+def read_reply(stream: BinaryIO) -> bytes:
+    """Return the bytes of the next RESP2 or RESP3 reply, however deep it is. Raises EOFError if it is incomplete."""
+    parts, missing = [], 1
+    while missing:
+        parts.append(line := stream.readline())
+        missing -= 1
+        if line.endswith(b"\r\n") and line[:1] in b"$=*>~%" and (count := int(line[1:])) >= 0:
+            if line[:1] in b"$=":
+                parts += stream.read(count), stream.read(2)
+            else:
+                missing += 2 * count if line[:1] == b"%" else count
+        if not parts[-1].endswith(b"\r\n"):
+            raise EOFError(f"the output ends within a reply: {b''.join(parts)[:200]!r}")
+    return b"".join(parts)
+
+
+def split_replies(output: bytes) -> list[bytes]:
+    """Return the bytes of each reply."""
+    stream = BytesIO(output)
+    return [read_reply(stream) for _ in iter(stream.tell, len(output))]

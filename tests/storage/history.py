@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import queue
 
-from fastkv.kv.checkpointer import CheckpointPolicy
-from fastkv.kv.state_machine import StateMachine
 from fastkv.storage.history_files import HistoryFiles
-from tests.kv.machine import segment
+from tests.kv.machine import Driver
 from tests.sim.memory_store import MemoryStore, StoredState
 
 
-class HistoryNode:
+class HistoryNode(Driver):
     """Keeps nothing in memory that its files have. Entering it again is a restart after a kill."""
 
     def __init__(self, path, *, limit_bytes=8 << 20, age_s=0, buffer_bytes=64 << 20):
@@ -24,9 +22,7 @@ class HistoryNode:
         self.files = HistoryFiles(
             self.path, self.store.meta.revision, **self._options, post_to_loop=lambda *call: self._posted.put(call)
         )
-        self.machine = StateMachine(
-            self.store, CheckpointPolicy(), history_bytes=0, history_files=self.files, buffer_bytes=self._buffer_bytes
-        )
+        super().__init__(self.store, history_bytes=0, history_files=self.files, buffer_bytes=self._buffer_bytes)
         self.history = self.machine.history
         return self
 
@@ -34,9 +30,7 @@ class HistoryNode:
         self.files.close()
 
     def apply(self, *entries):
-        run = segment(self.machine.applied_index + 1, *entries)
-        while self.machine.applied_index < run.last_index:
-            self.machine.apply(run, self.machine.applied_index + 1, run.last_index, None)
+        super().apply(*entries)
         self.machine.end_iteration()
         self.machine.tick()
 

@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from fastkv._core.codes import Kind
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.wal.format import (
     RecordHeader,
@@ -19,6 +18,7 @@ from fastkv.storage.wal.format import (
 )
 from fastkv.storage.wal.recovery import ScanResult, scan
 from fastkv.storage.wal.wal import Wal
+from tests.kv.machine import segment as entries_at
 from tests.reference.wal import Log, read_log
 
 CLUSTER, NODE = "cluster", "node-1"
@@ -28,17 +28,12 @@ SMALL_BYTES = 4096
 
 def run(first_index: int, term: int, *bodies: bytes) -> Segment:
     """Return a segment with entries of one term from `first_index` on."""
-    builder = BatchBuilder()
-    for body in bodies:
-        builder.append(1, body)
-    return Segment(first_index, term, builder.take())
+    return entries_at(first_index, *((Kind.ENTRY_PUT, body) for body in bodies), term=term)
 
 
 def configuration(index: int, term: int, body: bytes) -> Segment:
     """Return a segment with one ENTRY_CONFIG entry."""
-    builder = BatchBuilder()
-    builder.append(Kind.ENTRY_CONFIG, body)
-    return Segment(index, term, builder.take())
+    return entries_at(index, (Kind.ENTRY_CONFIG, body), term=term)
 
 
 def entries_of(segments: Iterable[Segment]) -> dict[int, tuple[int, bytes]]:

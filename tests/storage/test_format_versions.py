@@ -31,6 +31,7 @@ from fastkv.storage.wal import seal as wal_seal
 from fastkv.storage.wal.recovery import scan
 from fastkv.version import __version__
 from tests.fixtures.release import unpack
+from tests.storage.logs import patch
 
 CLUSTER, NODE = "test-single", "node-1"
 
@@ -45,12 +46,6 @@ def data(tmp_path: Path) -> Path:
 def checked(body: bytes) -> bytes:
     """Those bytes and their checksum."""
     return body + xxh3_64_intdigest(body).to_bytes(8, "little")
-
-
-def overwrite(path: Path, at: int, content: bytes) -> None:
-    with path.open("r+b") as file:
-        file.seek(at)
-        file.write(content)
 
 
 # -- what a newer release would have written, each with its checksum ---------------------------------------------------
@@ -69,7 +64,7 @@ def newer_segment(data: Path) -> Path:
     path = min((data / "wal").glob("*.wal"))
     header = bytearray(path.read_bytes()[: wal_format.SEGMENT_HEADER_BYTES])
     header[8:12] = (2).to_bytes(4, "little")
-    overwrite(path, 0, checked(bytes(header[:-8])))
+    patch(path, 0, checked(bytes(header[:-8])))
     return path
 
 
@@ -119,7 +114,7 @@ def newer_lmdb(data: Path) -> Path:
     """LMDB 1.0 keeps magic and version behind a longer page header."""
     path = data / "store" / lmdb_format.DATA_FILE
     for page in (0, os.sysconf("SC_PAGE_SIZE")):
-        overwrite(path, page, bytes(24) + (0xBEEFC0DE).to_bytes(4, "little") + (2).to_bytes(4, "little"))
+        patch(path, page, bytes(24) + (0xBEEFC0DE).to_bytes(4, "little") + (2).to_bytes(4, "little"))
     return path
 
 
@@ -186,7 +181,7 @@ def test_what_this_release_wrote_is_not_newer(data: Path) -> None:
 
 
 def flip(path: Path, at: int) -> None:
-    overwrite(path, at, bytes([path.read_bytes()[at] ^ 0x02]))
+    patch(path, at, bytes([path.read_bytes()[at] ^ 0x02]))
 
 
 def test_a_version_with_a_bad_checksum_is_corruption(data: Path) -> None:

@@ -26,7 +26,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         (node,) = cluster
         node.headers = authorization("admin")
         cluster.start()
-        eventually(lambda: node.request("GET", "/cluster/status")[1].get("protocol_version", 0) >= 8, what="8")
         yield node
 
 

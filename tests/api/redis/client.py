@@ -8,6 +8,7 @@ from typing import Any
 import hiredis
 
 from fastkv.chaos.polling import PATIENCE_S, eventually
+from tests.reference.resp import read_reply
 
 OK = b"OK"
 END = b"-ERR unknown command 'end', with args beginning with: \r\n"
@@ -46,7 +47,7 @@ class Client:
     def raw(self, *arguments: str | bytes | int) -> bytes:
         """Execute a command, and return its encoded reply."""
         self.send(arguments[0] if len(arguments) == 1 and isinstance(arguments[0], str) else arguments)
-        return self._read()
+        return read_reply(self.input)
 
     def replies(self, *commands: Command) -> list[Any]:
         """Execute a pipeline. Return its replies, and of each error only the code."""
@@ -56,7 +57,7 @@ class Client:
     def output(self, *commands: Command) -> bytes:
         """Execute a pipeline, and return all unread output: messages, and any number of replies to each command."""
         self.send(*commands, "end")
-        return b"".join(iter(self._read, END))
+        return b"".join(iter(lambda: read_reply(self.input), END))
 
     def messages(self) -> list[bytes]:
         """Return the texts of the pub/sub messages that have arrived."""
@@ -67,19 +68,10 @@ class Client:
 
     def answer(self) -> Any:
         """Return the next reply or message."""
-        return parse(self._read())[0]
+        return parse(read_reply(self.input))[0]
 
     def answers(self, count: int) -> list[Any]:
         return [self.answer() for _ in range(count)]
-
-    def _read(self) -> bytes:
-        if not (line := self.input.readline()):
-            raise EOFError("the node has closed the connection")
-        if line[:1] not in b"$=*>~%" or (count := int(line[1:])) < 0:
-            return line
-        if line[:1] in b"$=":
-            return line + self.input.read(count + 2)
-        return line + b"".join(self._read() for _ in range(2 * count if line[:1] == b"%" else count))
 
     def ended(self) -> bool:
         """Return whether the node closes the connection without further output."""

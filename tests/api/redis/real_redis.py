@@ -5,9 +5,13 @@ from __future__ import annotations
 import socket
 import subprocess
 from collections.abc import Sequence
+from io import BytesIO
 from pathlib import Path
 
 import pytest
+
+from tests.reference.resp import encode as request
+from tests.reference.resp import read_reply
 
 REFERENCE = "redis-server-7.4"
 """The release whose replies a node gives."""
@@ -89,31 +93,9 @@ def redis_7_0(directory: Path, databases: int = 1, options: Sequence[str] = ()) 
     return RealRedis(directory, databases, options, "redis-server")
 
 
-def request(arguments: tuple[bytes, ...]) -> bytes:
-    """Encode a command."""
-    return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(each), each) for each in arguments)
-
-
 def complete(answer: bytes) -> bool:
     """Return whether `answer` holds a complete RESP2 or RESP3 reply."""
-    return end_of(answer, 0) is not None
-
-
-def end_of(answer: bytes, at: int) -> int | None:
-    """Return the end offset of the reply that starts at `at`, or None if it is incomplete."""
-    line = answer.find(b"\r\n", at)
-    if line < 0:
-        return None
-    kind, after = answer[at : at + 1], line + 2
-    if kind in b"+-:_,#(":
-        return after
-    count = int(answer[at + 1 : line])
-    if kind in b"$=":
-        end = after + count + 2 if count >= 0 else after
-        return end if end <= len(answer) else None
-    for _ in range(2 * count if kind == b"%" else count):
-        next_one = end_of(answer, after)
-        if next_one is None:
-            return None
-        after = next_one
-    return after
+    try:
+        return bool(read_reply(BytesIO(answer)))
+    except EOFError:
+        return False

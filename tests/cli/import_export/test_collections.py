@@ -6,16 +6,13 @@ import json
 import os
 import ssl
 from base64 import b64encode
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
 
 import fastkv
-from fastkv.cli import cli
 from fastkv.cli.import_export import bulk_load, collection_export
 from fastkv.cli.import_export.collection_reader import CollectionReader
 from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements
@@ -24,35 +21,15 @@ from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespCl
 from fastkv.config import Limits
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import installed, redis_7_0
+from tests.cli.import_export.command import run
 from tests.e2e.redis_collections import contents, fill, raw_redis
-from tests.fixtures.features import wait_for_version
 from tests.framework.cluster import Cluster, Node, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-collections")]
 
 ALL_NEW = "19 new, 0 replaced, 0 unchanged, 0 refused\n"
 NUMBERS = [b"%d" % number for number in range(1200)]
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    with running_cluster(tmp_path_factory.mktemp("collections"), 1) as cluster:
-        yield next(iter(cluster))
-
-
-@pytest.fixture
-def call(node: Node) -> Iterator[Any]:
-    with raw_redis(node) as execute:
-        execute("FLUSHALL")
-        yield execute
-
-
-def run(node: Node, *arguments: str | Path, stdin: str = "", **env: str) -> Result:
-    environ = {"FASTKV_ENDPOINTS": node.endpoint, **env}
-    words = [*map(str, arguments), "--timeout", "60"]
-    return CliRunner().invoke(cli, words, input=stdin, env=environ, catch_exceptions=False)
 
 
 def line(key: str, kind: str, elements: list[Any], **more: Any) -> str:
@@ -216,7 +193,6 @@ def test_transfers_adapt_to_a_rate_limit(tmp_path: Path) -> None:
     entries = [["entry", f"{number}-0", "f", "v"] for number in range(1, 701)]
     with running_cluster(tmp_path, 1, extra="limits: {address_requests_per_s: 300}\n") as cluster:
         node = cluster.leader()
-        wait_for_version(node, PROTOCOL_VERSION)
         result = run(node, "import", "-", stdin=line("s", "stream", entries))
         assert result.stdout == "1 new, 0 replaced, 0 unchanged, 0 refused\n", result.stderr
         exported = [row for text in run(node, "export").stdout.splitlines() for row in json.loads(text)["elements"]]
@@ -260,7 +236,6 @@ def test_a_user_of_one_prefix_transfers_collections_over_tls(tmp_path: Path) -> 
         (node,) = cluster
         node.tls = ssl.create_default_context(cafile=certs / "ca.crt")
         cluster.start()
-        wait_for_version(node, PROTOCOL_VERSION)
         with fastkv.connect(node.endpoint, tls=certs / "ca.crt", timeout=60) as kv:
             kv.admin({"do": "rules", "set": "user", "name": "root", "roles": ["admin"], "password": "root password"})
             kv.admin({"do": "rules", "set": "role", "name": "queue", "read": ["job*", "r*"], "write": ["job*"]})

@@ -17,33 +17,16 @@ from fastkv.cli.import_export.extra_keys import PAGE_KEYS
 from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.client import AsyncClient, connect
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
 from tests.cli.in_process import run
 from tests.e2e.redis_collections import raw_redis
-from tests.fixtures.features import PASSWORD, wait_for_version
+from tests.fixtures.features import PASSWORD
 from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("complete imports")]
 
 DATABASES = (0, 1, 2)
 LIBRARY = b"#!lua name=billing\nredis.register_function('charge', function() end)"
-
-
-@pytest.fixture(scope="module")
-def own_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """A node that no other module uses, because these tests delete keys."""
-    with running_cluster(tmp_path_factory.mktemp("complete"), 1) as (node,):
-        wait_for_version(node, PROTOCOL_VERSION)
-        yield node
-
-
-@pytest.fixture
-def node(own_node: Node) -> Node:
-    for db in DATABASES:
-        with connect(own_node.endpoint, db=db) as kv:
-            kv.delete_all()
-    return own_node
 
 
 @pytest.fixture
@@ -273,7 +256,6 @@ def test_a_denied_deletion_is_reported(tmp_path: Path, redis: RealRedis, monkeyp
     send(redis, "set app/new v")
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster
-        wait_for_version(node, PROTOCOL_VERSION)
         put(node, "0:app/old", "0:shared/old", "0:secret")
         with connect(node.endpoint) as kv:
             kv.admin({"do": "rules", "set": "user", "name": "root", "roles": ["admin"], "password": PASSWORD})

@@ -16,17 +16,16 @@ from typing import Any
 
 import pytest
 import redis
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 
 import fastkv
 from fastkv.cli import cli
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, installed, redis_7_0, request
 from tests.cli.import_export.command import fastkv as fastkv_command
+from tests.cli.import_export.command import run
 from tests.e2e.redis_collections import DEADLINE_MS, contents, fill, raw_redis
-from tests.fixtures.features import wait_for_version
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.storage.postgres.server import PASSWORD
 
@@ -41,7 +40,6 @@ START_SYNC = request((b"replconf", b"capa", b"eof", b"rdb-only", b"1")) + reques
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     extra = "limits: {request_memory_bytes: 67108864}"
     with running_cluster(tmp_path_factory.mktemp("rdb"), extra=extra) as started:
-        wait_for_version(started.leader(), PROTOCOL_VERSION)
         yield started
 
 
@@ -55,11 +53,6 @@ def call(cluster: Cluster) -> Iterator[Any]:
     with raw_redis(cluster.leader(), single_connection_client=True) as execute:
         execute("FLUSHALL")
         yield execute
-
-
-def export(node: Node, *arguments: str | Path, **env: str) -> Result:
-    words = ["export", *map(str, arguments), "--timeout", "60"]
-    return CliRunner().invoke(cli, words, env={"FASTKV_ENDPOINTS": node.endpoint, **env}, catch_exceptions=False)
 
 
 def redis_cli_rdb(node: Node, file: Path) -> subprocess.CompletedProcess[str]:
@@ -98,7 +91,7 @@ def fill_databases(call: Any) -> int:
 def test_redis_loads_equal_contents(call: Any, follower: Node, tmp_path: Path, tool: str) -> None:
     count = fill_databases(call)
     if tool == "fastkv":
-        result = export(follower, "--format", "rdb", tmp_path / "dump.rdb")
+        result = run(follower, "export", "--format", "rdb", tmp_path / "dump.rdb")
         assert (result.exit_code, result.stdout, result.stderr) == (0, f"{count} keys\n", "")
     else:
         done = redis_cli_rdb(follower, tmp_path / "dump.rdb")
@@ -110,13 +103,13 @@ def test_redis_loads_equal_contents(call: Any, follower: Node, tmp_path: Path, t
 @pytest.mark.long
 def test_the_format_follows_from_the_name_and_can_be_imported(call: Any, follower: Node, tmp_path: Path) -> None:
     count, file = fill_databases(call), tmp_path / "all.rdb"
-    assert json.loads(export(follower, "", file, "--json").stdout) == {"keys": count, "file": str(file)}
+    assert json.loads(run(follower, "export", "", file, "--json").stdout) == {"keys": count, "file": str(file)}
     result = CliRunner().invoke(cli, ["import", str(file), "--dry-run", "--endpoints", follower.endpoint])
     assert result.stdout.startswith(f"0 new, 0 replaced, {count} unchanged, 0 refused"), result.output
 
 
 def test_an_empty_cluster_is_written_to_standard_output(call: Any, follower: Node, tmp_path: Path) -> None:
-    (tmp_path / "dump.rdb").write_bytes(export(follower, "--format", "rdb").stdout_bytes)
+    (tmp_path / "dump.rdb").write_bytes(run(follower, "export", "--format", "rdb").stdout_bytes)
     with loaded(tmp_path) as real:
         assert real("DBSIZE") == 0
 
@@ -124,7 +117,7 @@ def test_an_empty_cluster_is_written_to_standard_output(call: Any, follower: Nod
 def test_a_leased_key_expires_with_a_warning(call: Any, follower: Node, tmp_path: Path) -> None:
     with fastkv.connect(follower.endpoint, timeout=60) as kv, kv.lease(100_000) as lease:
         kv.put("lock", "holder", lease=lease)
-        assert "the keys with a lease (1) expire" in export(follower, "", tmp_path / "dump.rdb").stderr
+        assert "the keys with a lease (1) expire" in run(follower, "export", "", tmp_path / "dump.rdb").stderr
     with loaded(tmp_path) as real:
         assert 90_000 < real("TTL", "lock") <= 100_001
 
@@ -142,7 +135,7 @@ def add_unportable_stream(call: Any) -> None:
 def test_the_target_reads_every_value(call: Any, follower: Node, tmp_path: Path, program: str) -> None:
     add_unportable_stream(call)
     call("HSET", "hash", "f", "v")
-    result = export(follower, "", tmp_path / "dump.rdb", "--target", version_of(program))
+    result = run(follower, "export", "", tmp_path / "dump.rdb", "--target", version_of(program))
     assert "streams have values (2) of a length" in result.stderr
     with loaded(tmp_path, program) as real:
         for command in ("XRANGE unportable - +", "XREVRANGE unportable + -", "HGETALL hash"):
@@ -159,7 +152,7 @@ def test_without_a_target_a_server_reads_or_refuses(call: Any, follower: Node, t
         assert server(b"xrange", b"k", b"-", b"+").startswith(b"*")
     call("RESTORE", "unportable", 0, payload, "REPLACE")
     file = tmp_path / "dump.rdb"
-    assert "the file is for Redis 8.8 or later" in export(follower, "", file).stderr
+    assert "the file is for Redis 8.8 or later" in run(follower, "export", "", file).stderr
     result = CliRunner().invoke(cli, ["import", str(file), "--dry-run", "--endpoints", follower.endpoint])
     assert result.stdout.startswith("0 new, 0 replaced, 1 unchanged"), result.output
     if program == REDIS_8:
@@ -175,7 +168,6 @@ def test_without_a_target_a_server_reads_or_refuses(call: Any, follower: Node, t
 def test_the_setting_names_the_target_of_dump_and_redis_cli(tmp_path: Path, program: str) -> None:
     extra = f"server: {{redis_rdb_target: '{version_of(program).strip()}'}}"
     with running_cluster(tmp_path, 1, extra=extra) as single, raw_redis(node := single.leader()) as ours:
-        wait_for_version(node, PROTOCOL_VERSION)
         add_unportable_stream(ours)
         ours("HSET", "hash", "f", "v")
         reads = [("XRANGE", "unportable", "-", "+")]
@@ -192,14 +184,14 @@ def test_the_setting_names_the_target_of_dump_and_redis_cli(tmp_path: Path, prog
 def test_a_target_without_field_ttls_is_refused(call: Any, follower: Node, tmp_path: Path) -> None:
     call("HSET", "hash", "f", "v")
     call("HEXPIRE", "hash", 1000, "FIELDS", 1, "f")
-    result = export(follower, "", tmp_path / "dump.rdb", "--target", "Valkey 8.1")
+    result = run(follower, "export", "", tmp_path / "dump.rdb", "--target", "Valkey 8.1")
     assert (result.exit_code, (tmp_path / "dump.rdb").exists()) == (2, False)
     assert "which valkey-8.1 cannot load" in result.stderr
 
 
 @pytest.mark.parametrize("options", [["prefix", "-"], ["--db", "1"], ["--consistency", "stale"]])
 def test_a_part_of_the_keys_cannot_be_selected(follower: Node, options: list[str]) -> None:
-    result = export(follower, "--format", "rdb", *options)
+    result = run(follower, "export", "--format", "rdb", *options)
     assert (result.exit_code, result.stdout) == (2, "")
     assert "an RDB file has the current keys of all databases" in result.stderr
 
@@ -220,7 +212,7 @@ def test_the_file_is_one_state_although_large_collections_change(call: Any, foll
     mover.start()
     try:
         acknowledged = eventually(lambda: len(moves), within_s=60, what="a move")
-        assert export(follower, "", tmp_path / "dump.rdb").exit_code == 0
+        assert run(follower, "export", "", tmp_path / "dump.rdb").exit_code == 0
     finally:
         stop.set()
         mover.join()
@@ -239,7 +231,7 @@ def test_a_stalled_reader_keeps_its_state_and_blocks_nobody(call: Any, follower:
         client.sendall(START_SYNC)
         mark = next(line for line in stream if line.startswith(b"$EOF:"))[5:-2]
         call("FLUSHALL")
-        assert export(follower, "", tmp_path / "later.rdb").stdout == "0 keys\n"      # after another checkpoint
+        assert run(follower, "export", "", tmp_path / "later.rdb").stdout == "0 keys\n"      # after another checkpoint
         data = stream.read()
     assert data.endswith(mark)
     (tmp_path / "dump.rdb").write_bytes(data.removesuffix(mark))
@@ -306,7 +298,6 @@ def test_the_backup_permission_is_required_over_tls(tmp_path: Path) -> None:
         (node,) = cluster
         node.tls = ssl.create_default_context(cafile=certs / "ca.crt")
         cluster.start()
-        wait_for_version(node, PROTOCOL_VERSION)
         with fastkv.connect(node.endpoint, tls=certs / "ca.crt", timeout=60) as kv:
             kv.put("key", bytes(3 << 20))
             kv.admin({"do": "rules", "set": "role", "name": "reader", "read": ["*"]})
@@ -318,12 +309,12 @@ def test_the_backup_permission_is_required_over_tls(tmp_path: Path) -> None:
         node.headers["Authorization"] = "Basic " + b64encode(b"admin:long password").decode()
         cluster.start()
         arguments = ("", tmp_path / "dump.rdb", "--ca", certs / "ca.crt", "--json")
-        anonymous = export(node, *arguments)
-        reader = export(node, *arguments, FASTKV_USER="reader", FASTKV_PASSWORD="long password")
+        anonymous = run(node, "export", *arguments)
+        reader = run(node, "export", *arguments, FASTKV_USER="reader", FASTKV_PASSWORD="long password")
         assert "UNAUTHENTICATED" in anonymous.output
         assert "PERMISSION_DENIED" in reader.output
         assert not (tmp_path / "dump.rdb").exists()
-        assert export(node, *arguments, FASTKV_USER="saver", FASTKV_PASSWORD="long password").exit_code == 0
+        assert run(node, "export", *arguments, FASTKV_USER="saver", FASTKV_PASSWORD="long password").exit_code == 0
     with loaded(tmp_path) as real:
         assert real("STRLEN", "key") == 3 << 20
 
@@ -333,8 +324,7 @@ def test_a_node_with_postgresql_writes_the_file(server: Any, tmp_path: Path, mon
     monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
     extra = f"storage: {{engine: postgres, postgres: {{host: 127.0.0.1, port: {server.port}, schema: rdb_file}}}}"
     with running_cluster(tmp_path, 1, extra=extra) as cluster, raw_redis(cluster.leader()) as call:
-        wait_for_version(cluster.leader(), PROTOCOL_VERSION)
         fill(call)
-        assert export(cluster.leader(), "", tmp_path / "dump.rdb").exit_code == 0
+        assert run(cluster.leader(), "export", "", tmp_path / "dump.rdb").exit_code == 0
         with loaded(tmp_path) as real:
             assert contents(real) == contents(call)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -11,28 +10,12 @@ from click.testing import CliRunner
 
 from fastkv.cli import cli
 from fastkv.cli.import_export.resp_client import Connection
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import installed
 from tests.cli.import_export.following import running_redis
-from tests.e2e.redis_collections import contents, raw_redis
-from tests.fixtures.features import wait_for_version
-from tests.framework.cluster import Node, running_cluster
+from tests.e2e.redis_collections import contents
+from tests.framework.cluster import Node
 
 pytestmark = pytest.mark.e2e
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    with running_cluster(tmp_path_factory.mktemp("small"), 1) as cluster:
-        wait_for_version(cluster.leader(), PROTOCOL_VERSION)
-        yield cluster.leader()
-
-
-@pytest.fixture
-def call(node: Node) -> Iterator[Any]:
-    with raw_redis(node) as execute:
-        execute("FLUSHALL")
-        yield execute
 
 
 def run(node: Node, source: str, *entries: dict[str, Any]) -> str:

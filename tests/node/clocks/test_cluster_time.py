@@ -10,7 +10,7 @@ import pytest
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv._core.log.entry import EntryBatch
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
@@ -19,6 +19,7 @@ from fastkv.node.interfaces import ClockReading, MemoryLagRecord
 from fastkv.raft import FOLLOWER, LEADER, Raft
 from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import TTL_FLAG
+from tests.kv.machine import segment
 from tests.sim.memory_store import MemoryStore, StoredState
 
 pytestmark = pytest.mark.interpreted
@@ -85,10 +86,10 @@ class Peer:
 
     def catch_up(self, entries: int = 1 << 30) -> None:
         """Apply what is committed."""
-        for segment in self.group.segments[self.raft.applied_index :][:entries]:
-            self.machine.apply(segment, segment.first_index, segment.last_index, None)
-            self.raft.applied_index = segment.last_index
-            self.time.applied(segment.term)
+        for run in self.group.segments[self.raft.applied_index :][:entries]:
+            self.machine.apply(run, run.first_index, run.last_index, None)
+            self.raft.applied_index = run.last_index
+            self.time.applied(run.term)
 
     @property
     def keys(self) -> int:
@@ -118,9 +119,7 @@ class Group:
         return len(self.segments), self.term
 
     def write(self, kind: int, body: bytes) -> None:
-        builder = BatchBuilder()
-        builder.append(kind, body)
-        self.propose(builder.take())
+        self.propose(segment(1, (kind, body)).batch)
 
     def elect(self, leader: Peer) -> None:
         self.term += 1

@@ -6,15 +6,13 @@ import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.node.clocks.cluster_time import EXPIRY_BATCH_KEYS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
-from fastkv.wire.peer import encode_forward
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, receive_status
+from tests.node.peers import acknowledge, forward, receive_status
 from tests.node.single import ending, put, settled_alone
 
 BEGIN_MS = 1_000_000_000
@@ -65,18 +63,14 @@ def test_a_write_with_a_ttl_is_not_done_if_the_time_stays_unknown(leader: Bench)
 
 
 def test_a_forwarded_write_waits_too_and_follows_a_time_entry(leader: Bench) -> None:
-    builder = BatchBuilder()
-    builder.append(Kind.ENTRY_PUT, ending(100))
-    frame = encode_forward(7, builder.take())
-    leader.node.peer_frame("node-2", Opcode.FORWARD, 0, 7, frame[16:])
-    leader.node.pump()
+    forward(leader, (Kind.ENTRY_PUT, ending(100)))
     assert kinds(leader) == []
     receive_status(leader, "node-3", time=[BEGIN_MS, 0])
     leader.ticks(1)
     assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT]
     acknowledge(leader)
     assert [(to, reply[1], reply[2]) for to, reply in leader.wire.take(Opcode.FORWARD_REPLY)] == [
-        ("node-2", Status.OK, 7)
+        ("node-3", Status.OK, 9)
     ]
 
 

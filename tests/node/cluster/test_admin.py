@@ -7,16 +7,15 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import Kind, Opcode, Status
+from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.node.cluster.admin import parse_change
 from fastkv.raft import AddMember, Member, Message, Promote, Remove, UpdateAddress
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
-from fastkv.raft_log_types import Segment
 from tests.marks import expect_mark
 from tests.node.conftest import Bench
+from tests.storage.logs import configuration
 
 Answers = list[tuple[int, dict[str, Any]]]
 ADD = {"do": "add", "id": "node-4", "raft": "there:4", "http": "there:84", "vote": False}
@@ -206,11 +205,7 @@ def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench)
     three.follow("node-2")
     answers = ask(three, {"do": "remove", "id": "node-2"})
     joint = plan(three.node.raft.membership, Remove("node-2"))
-    segments = []
-    for index, membership in enumerate((joint, joint.final()), 1):
-        entry = BatchBuilder()
-        entry.append(Kind.ENTRY_CONFIG, membership.encode())
-        segments.append(Segment(index, 1, entry.take()))
+    segments = [configuration(1, 1, joint.encode()), configuration(2, 1, joint.final().encode())]
     three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=segments))
     three.sync()
     assert answers == [], "the second half is not committed"

@@ -7,75 +7,48 @@ from fastkv.node.cluster.hash_check import MAX_INDEXES, HashChecker
 from tests.node.conftest import Bench
 
 
-def hash_checker() -> HashChecker:
-    return HashChecker("a", timeout_ticks=100)
+def hash_checker(**hashes: int) -> HashChecker:
+    """Return the checker of node `a`, which has compared these nodes' hashes of entry 128."""
+    checker = HashChecker("a", timeout_ticks=100)
+    for node, state_hash in hashes.items():
+        checker.record(node, [(64, 1), (128, state_hash)])
+    checker.check(0)
+    return checker
 
 
-def test_equal_states_raise_no_alarm() -> None:
-    a = hash_checker()
-    for node in "abc":
-        a.record(node, [(64, 1), (128, 2)])
-    a.check(0)
-    assert (a.alarm, a.suspects) == ("", {})
+def test_only_a_peer_that_disagrees_with_the_majority_is_a_suspect() -> None:
+    for third, suspects in (2, {}), (7, {"c": 128}):
+        a = hash_checker(a=2, b=2, c=third)
+        assert (a.alarm, a.suspects) == ("", suspects)
 
 
-def test_a_peer_that_disagrees_with_the_majority_is_the_suspect() -> None:
-    a = hash_checker()
-    a.record("a", [(64, 1), (128, 2)])
-    a.record("b", [(64, 1), (128, 2)])
-    a.record("c", [(64, 1), (128, 7)])
-    a.check(0)
-    assert (a.alarm, a.suspects) == ("", {"c": 128})
-
-
-def test_a_node_that_disagrees_with_the_majority_raises_an_alarm_immediately() -> None:
-    a = hash_checker()
-    a.record("a", [(128, 7)])
-    a.record("b", [(128, 2)])
-    a.record("c", [(128, 2)])
-    a.check(0)
+def test_a_node_that_disagrees_with_the_majority_raises_an_alarm_until_a_snapshot() -> None:
+    a = hash_checker(a=7, b=2, c=2)
     assert "this node's state at entry 128 differs from that of 2 other nodes" in a.alarm
+    a.reset()
+    a.check(1)
+    assert a.alarm == ""
 
 
 def test_without_a_majority_the_others_get_time_to_report() -> None:
-    a = hash_checker()
-    a.record("a", [(64, 1)])
-    a.record("b", [(64, 2)])
-    a.check(0)
+    a = hash_checker(a=1, b=2)
     a.check(99)
     assert a.alarm == ""
-    a.record("c", [(64, 1)])
+    a.record("c", [(128, 1)])
     a.check(99)
     a.check(500)
-    assert (a.alarm, a.suspects) == ("", {"b": 64})
+    assert (a.alarm, a.suspects) == ("", {"b": 128})
 
 
 def test_without_a_majority_all_nodes_eventually_stop_serving() -> None:
-    a = hash_checker()
-    a.record("a", [(64, 1)])
-    a.record("b", [(64, 2)])
-    a.check(0)
+    a = hash_checker(a=1, b=2)
     a.check(100)
     assert "no majority" in a.alarm
 
 
 def test_disagreement_among_other_nodes_raises_no_local_alarm() -> None:
-    a = hash_checker()
-    a.record("b", [(64, 1)])
-    a.record("c", [(64, 2)])
-    a.check(0)
+    a = hash_checker(b=1, c=2)
     a.check(1000)
-    assert a.alarm == ""
-
-
-def test_a_snapshot_resets_the_check() -> None:
-    a = hash_checker()
-    a.record("a", [(128, 7)])
-    a.record("b", [(128, 2)])
-    a.record("c", [(128, 2)])
-    a.check(0)
-    a.reset()
-    a.check(1)
     assert a.alarm == ""
 
 

@@ -42,27 +42,14 @@ def test_raised_once_all_members_support_it(leader: Bench) -> None:
     assert leader.node.raft.log.last_index == index, "once"
 
 
-def test_not_raised_while_a_member_runs_the_previous_release(leader: Bench) -> None:
-    receive_status(leader, "node-2", protocol=2)
-    receive_status(leader, "node-3")
-    leader.ticks(3)
-    assert leader.node.versions.in_log == 1
-
-
-def test_not_raised_while_this_node_is_held_back() -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=1)
+@pytest.mark.parametrize(("own", "third", "agreed"), [(2, {}, 1), (1, {"protocol": 3}, 1), (2, {"protocol": 3}, 2)])
+def test_not_raised_beyond_what_any_member_supports(own: int, third: dict[str, int], agreed: int) -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=own, cluster_version=1)
     bench.lead()
-    for other in ("node-2", "node-3"):
-        receive_status(bench, other, protocol=2)
+    receive_status(bench, "node-2", protocol=3)
+    receive_status(bench, "node-3", **third)        # release 0.1 reports no version
     bench.ticks(3)
-    assert bench.node.versions.in_log == 1
-
-
-def test_not_raised_beyond_what_this_node_supports(leader: Bench) -> None:
-    for other in ("node-2", "node-3"):
-        receive_status(leader, other, protocol=3)
-    leader.ticks(1)
-    assert leader.node.versions.in_log == 2
+    assert bench.node.versions.in_log == agreed
 
 
 def test_not_raised_on_an_outdated_status(leader: Bench) -> None:
@@ -183,12 +170,13 @@ def test_a_majority_starts_a_new_cluster_after_a_wait(version: int) -> None:
 def test_requests_before_the_first_election_get_the_newest_version() -> None:
     bench = Bench(("node-1",), cluster_version=0)
     session, counter = bench.ask(Opcode.SESSION, bytes([OPEN_SESSION]) + bytes(7)), add(bench, 5)
+    push = bench.redis(b"rpush", b"queue", b"job")
     bench.node.pump()
     bench.lead()
     for _ in range(3):
         bench.ticks(1)
         bench.sync()
-    assert [answer[0] for answer in session + counter] == [Status.OK] * 2
+    assert [answer[0] for answer in session + counter + push] == [Status.OK] * 3
     assert session[0][2] > bench.machine.applied_index, "in version 1, a session's ID is the index of its entry"
 
 
@@ -205,19 +193,6 @@ def young() -> Bench:
     bench = Bench(("node-1", "node-2", "node-3"), protocol_version=4, cluster_version=1)
     bench.lead()
     return bench
-
-
-def test_an_operation_waits_until_the_cluster_supports_it(young: Bench) -> None:
-    answers = add(young, 5)
-    young.ticks(1)
-    assert not answers
-    for follower in young.node.raft.peers:
-        receive_status(young, follower, protocol=3)
-    young.ticks(1)
-    acknowledge(young)
-    young.ticks(1)
-    acknowledge(young)
-    assert [(status, decode_number(payload)) for status, _, _, payload in answers] == [(Status.OK, 5)]
 
 
 def test_an_operation_that_timed_out_waiting_was_not_done(young: Bench) -> None:
@@ -239,7 +214,7 @@ def test_an_operation_at_its_wait_limit_runs_if_it_is_now_supported(young: Bench
     assert (young.node.versions.cluster, answers) == (3, [])
     young.ticks(1)
     acknowledge(young)
-    assert [answer[0] for answer in answers] == [Status.OK]
+    assert [(status, decode_number(payload)) for status, _, _, payload in answers] == [(Status.OK, 5)]
 
 
 def test_a_comparison_of_a_deletion_needs_a_later_version_than_its_transaction(young: Bench) -> None:

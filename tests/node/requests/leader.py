@@ -22,11 +22,10 @@ class Cluster(Bench):
     """A leader whose followers, if any, acknowledge everything."""
 
     def __init__(self, voters=("node-1",), **options):
-        super().__init__(voters, protocol_version=LIMITS_MIN_VERSION, slice_work=16_000, **options)
+        super().__init__(voters, slice_work=16_000, **options)
         self.limits = dict.fromkeys(voters[1:], RequestLimits())
         self.lead()
         self.step(20)
-        assert self.node.versions.cluster == LIMITS_MIN_VERSION
 
     def step(self, count=1, *, stores=True, long_work=False):
         """Let ticks pass, with one pump for each. `stores` completes checkpoints; the followers report `long_work`."""
@@ -52,12 +51,6 @@ class Cluster(Bench):
                 return answers[0][0], answers[0][3]
             self.step()
         raise AssertionError("no answer")
-
-    def redis(self, *arguments, writes=True):
-        answers, commands = [], self.node.commands.ingress
-        batch = commands.open_writes() if writes else commands.open_reads()
-        batch.add(self.sink, self.sink.expect(lambda *answer: answers.append(answer)), [list(arguments)])
-        return answers
 
     def lease(self, op):
         return self.ask(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(op, LEASE, TTL_MS)))

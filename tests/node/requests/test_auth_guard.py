@@ -6,10 +6,9 @@ import pytest
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
-from fastkv.wire.peer import encode_forward
+from tests.kv.machine import put
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, change_rules
+from tests.node.peers import acknowledge, change_rules, forward
 
 PUT = encode_command(1, b"k", b"v")
 
@@ -20,14 +19,6 @@ def leader() -> Bench:
     bench.lead()
     bench.node.guard.auth_required = True
     return bench
-
-
-def forward(bench: Bench, stamp: int) -> None:
-    builder = BatchBuilder()
-    builder.append(1, PUT)
-    frame = encode_forward(7, builder.take(), stamp)
-    bench.node.peer_frame("node-2", Opcode.FORWARD, int.from_bytes(frame[6:8], "little"), 7, frame[16:])
-    bench.node.pump()
 
 
 def statuses(bench: Bench) -> list[int]:
@@ -53,9 +44,9 @@ def test_a_forwarded_write_admitted_under_other_rules_is_rejected(leader: Bench)
     former = leader.node.guard.stamp
     change_rules(leader)
     acknowledge(leader)
-    forward(leader, former)
+    forward(leader, put(b"k"), stamp=former)
     assert statuses(leader) == [Status.OVERLOADED]
-    forward(leader, leader.node.guard.stamp)
+    forward(leader, put(b"k"), stamp=leader.node.guard.stamp)
     acknowledge(leader)
     assert statuses(leader) == [Status.OK]
 

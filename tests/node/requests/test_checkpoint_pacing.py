@@ -6,14 +6,13 @@ from itertools import islice
 
 import pytest
 
-from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.codes import Opcode, Status
 from fastkv.kv.store import StoreUnavailable
 from fastkv.raft import Message
-from fastkv.raft.messages import APPEND, HEARTBEAT
-from fastkv.raft_log_types import Segment
+from fastkv.raft.messages import HEARTBEAT
+from tests.kv.machine import put
 from tests.node.conftest import Bench
+from tests.node.peers import append
 from tests.node.requests.leader import Cluster
 
 MEMTABLE_BYTES = 1 << 20
@@ -93,10 +92,7 @@ def test_a_follower_s_writes_wait_for_its_checkpoint(three: Bench):
             three.sync()
 
     for index in (1, 2):
-        builder = BatchBuilder()
-        builder.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"%d" % index, bytes(3 * MEMTABLE_BYTES)))
-        entries = {"index": index - 1, "log_term": index - 1, "segments": [Segment(index, 1, builder.take())]}
-        three.receive(Message(APPEND, "node-2", "node-1", 1, commit=index, **entries))
+        append(three, put(b"%d" % index, bytes(3 * MEMTABLE_BYTES)), commit=index)
         step(5)
     assert three.machine.checkpointer.over_limit
     answers = three.put(b"k")

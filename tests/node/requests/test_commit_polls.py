@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv._core.codes import Kind
-from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
 from fastkv.node.requests.reads import MAX_COMMIT_POLLS
 from fastkv.node.requests.watches import WatchFilter
-from fastkv.raft.messages import APPEND, READ_INDEX, READ_INDEX_REPLY, Message
-from fastkv.raft_log_types import Segment
+from fastkv.raft.messages import READ_INDEX, READ_INDEX_REPLY, Message
+from tests.kv.machine import put
 from tests.node.conftest import Bench
+from tests.node.peers import append
 
 
 def follower_with_uncommitted_put(*, prompt=True, watched=True):
@@ -22,9 +20,7 @@ def follower_with_uncommitted_put(*, prompt=True, watched=True):
         bench.node.watches.open(
             WatchFilter(b"k"), None, lambda status, revision, events: events and revisions.append(revision), lambda: 0
         )
-    batch = BatchBuilder()
-    batch.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"v"))
-    bench.receive(Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, batch.take())]))
+    append(bench, put(b"k", b"v"))
     bench.log.complete(bench.log.submitted_ticket)
     bench.wakes = 0
     bench.node.durable()

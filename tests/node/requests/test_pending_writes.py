@@ -7,47 +7,30 @@ import struct
 import pytest
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
-from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.kv.checkpointer import Checkpointer
 from fastkv.kv.store import StoreFull
 from fastkv.node.requests.pending_writes import REPLY_BYTES
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT
-from fastkv.raft_log_types import Segment
-from fastkv.wire.peer import decode_forward, encode_forward
-from tests.node.conftest import Bench
+from fastkv.wire.peer import decode_forward
+from tests.kv.machine import delete, put
+from tests.node.conftest import Answer, Bench
+from tests.node.peers import acknowledge, append, forward
 
 RESULT = struct.Struct("<HBBIQ")
 
 
-def batch_of(command: bytes) -> EntryBatch:
-    """A batch of one command."""
-    builder = BatchBuilder()
-    builder.append(1, command)
-    return builder.take()
-
-
 def test_a_single_node_acknowledges_after_its_sync(single: Bench) -> None:
-    single.lead()
-    answer = single.put(b"a")
-    single.node.pump()
-    assert answer == [], "not on the disk yet"
-    single.sync()
-    assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
-
-
-def test_nothing_is_pending_once_the_last_write_is_answered(single: Bench) -> None:
     """A clean stop waits for whoever still waits: the last write of a quiet node is not to hold it up."""
     single.lead()
     single.ticks(1)
     answer = single.put(b"a")
     single.node.pump()
-    assert single.node.idle.busy
+    assert (answer, single.node.idle.busy) == ([], True), "not on the disk yet"
     single.sync()
-    assert answer
+    assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
     assert not single.node.idle.busy
 
 
@@ -126,6 +109,14 @@ def forwarded(bench: Bench) -> tuple[int, int]:
     return forward_id, decode_forward(body).count
 
 
+def forward_one(bench: Bench) -> tuple[list[Answer], int]:
+    """Follow node-2, and forward a write. Return its answers and the forward's ID."""
+    bench.follow()
+    answers = bench.put(b"a")
+    bench.node.pump()
+    return answers, forwarded(bench)[0]
+
+
 def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(three: Bench) -> None:
     three.follow()
     first, second = three.put(b"a"), three.put(b"b")
@@ -143,10 +134,7 @@ def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(th
 
 
 def test_mismatched_results_are_rejected_and_answer_no_request(three: Bench) -> None:
-    three.follow()
-    answer = three.put(b"a")
-    three.node.pump()
-    forward_id, _ = forwarded(three)
+    answer, forward_id = forward_one(three)
     with pytest.raises(ValueError, match="results"):
         three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, b"\0" * 15)
     assert answer == []
@@ -176,21 +164,12 @@ def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> Non
     """Else a thousand clients that each replace a large value would fill the memory, here and at the other node."""
     three.lead()
     keys = (b"a", b"b", b"c", b"d", b"e")
-
-    def forward(kind: int, *commands: bytes) -> None:
-        builder = BatchBuilder()
-        for command in commands:
-            builder.append(kind, command)
-        ((opcode, _, code, forward_id, body),) = FrameReader(1 << 20).feed(encode_forward(9, builder.take()))
-        three.node.peer_frame("node-3", opcode, code, forward_id, body)
-        three.node.pump()
-        three.sync()
-        three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=three.node.raft.log.last_index))
-
     for key in keys:
-        forward(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, bytes(300_000)))
+        forward(three, put(key, bytes(300_000)))
+        acknowledge(three)
     assert len(three.wire.take(Opcode.FORWARD_REPLY)) == len(keys)
-    forward(Kind.ENTRY_GET_AND_DELETE, *(encode_command(Kind.ENTRY_GET_AND_DELETE, key) for key in keys))
+    forward(three, *((Kind.ENTRY_GET_AND_DELETE, encode_command(Kind.ENTRY_GET_AND_DELETE, key)) for key in keys))
+    acknowledge(three)
     replies = [body for _, (_, _, _, body) in three.wire.take(Opcode.FORWARD_REPLY)]
     assert [count_results(results) for results in replies] == [4, 1]
     assert max(map(len, replies)) < 2 * REPLY_BYTES
@@ -198,10 +177,7 @@ def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> Non
 
 
 def test_only_the_forward_target_can_answer(three: Bench) -> None:
-    three.follow()
-    answer = three.put(b"a")
-    three.node.pump()
-    forward_id, _ = forwarded(three)
+    answer, forward_id = forward_one(three)
     three.node.peer_frame("node-3", Opcode.FORWARD_REPLY, Status.OK, forward_id, RESULT.pack(0, 0, 0, 0, 1))
     three.node.pump()
     assert answer == []
@@ -209,10 +185,7 @@ def test_only_the_forward_target_can_answer(three: Bench) -> None:
 
 @pytest.mark.parametrize("event", ["link lost", "new leader", "no answer"])
 def test_a_forwarded_write_without_a_response_has_an_unknown_outcome(three: Bench, event: str) -> None:
-    three.follow()
-    answer = three.put(b"a")
-    three.node.pump()
-    forwarded(three)
+    answer, _ = forward_one(three)
     if event == "link lost":
         three.node.peer_lost("node-2")
     elif event == "new leader":
@@ -227,10 +200,7 @@ def test_a_forwarded_write_without_a_response_has_an_unknown_outcome(three: Benc
 
 def test_a_forward_to_a_deposed_leader_times_out_with_the_leader_wait(three: Bench) -> None:
     """Its links are up, and nothing comes on them: the node must not keep its clients for the whole request timeout."""
-    three.follow()
-    answer = three.put(b"a")
-    three.node.pump()
-    forwarded(three)
+    answer, _ = forward_one(three)
     parameters = three.node.parameters
     three.ticks(parameters.leader_wait_ticks + 1)
     assert three.node.raft.leader == ""
@@ -239,10 +209,7 @@ def test_a_forward_to_a_deposed_leader_times_out_with_the_leader_wait(three: Ben
 
 
 def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> None:
-    three.follow()
-    answer = three.put(b"a")
-    three.node.pump()
-    forwarded(three)
+    answer, _ = forward_one(three)
     for _ in range(three.node.parameters.leader_wait_ticks + 10):
         three.ticks(1)
         three.follow()
@@ -250,10 +217,7 @@ def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> 
 
 
 def test_a_rejected_forward_is_retried(three: Bench) -> None:
-    three.follow()
-    answer = three.put(b"a")
-    three.node.pump()
-    forward_id, _ = forwarded(three)
+    answer, forward_id = forward_one(three)
     three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.NOT_LEADER, forward_id, b"")
     three.ticks(1)
     again, _ = forwarded(three)
@@ -277,12 +241,7 @@ def test_a_leader_answers_a_forwarded_batch_once_it_is_applied(three: Bench) -> 
     three.lead()
     local = three.put(b"mine")
     three.node.pump()
-    builder = BatchBuilder()
-    builder.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", b"1"))
-    builder.append(Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, b"nothing"))
-    for opcode, _, code, forward_id, body in FrameReader(1 << 20).feed(encode_forward(9, builder.take())):
-        three.node.peer_frame("node-3", opcode, code, forward_id, body)
-    three.node.pump()
+    forward(three, put(b"a", b"1"), delete(b"nothing"))
     three.sync()
     # The commit index may fall within the batch: nothing is answered before all of it is applied.
     three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=3))
@@ -296,12 +255,9 @@ def test_a_leader_answers_a_forwarded_batch_once_it_is_applied(three: Bench) -> 
 
 def test_a_follower_refuses_a_forwarded_batch_as_not_done(three: Bench) -> None:
     three.follow()
-    batch = batch_of(b"\x01\x00\x00\x00ax")
-    for opcode, _, code, forward_id, body in FrameReader(1 << 20).feed(encode_forward(4, batch)):
-        three.node.peer_frame("node-3", opcode, code, forward_id, body)
-    three.node.pump()
+    forward(three, put(b"a"))
     ((_, (_, code, forward_id, _)),) = three.wire.take(Opcode.FORWARD_REPLY)
-    assert (code, forward_id) == (Status.NOT_LEADER, 4)
+    assert (code, forward_id) == (Status.NOT_LEADER, 9)
     assert three.node.raft.log.last_index == 0
 
 
@@ -345,8 +301,7 @@ def test_a_full_disk_refuses_writes_serves_reads_and_recovers(single: Bench) -> 
 def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     three.lead()
     monkeypatch.setattr(Checkpointer, "over_limit", True)
-    for frame in FrameReader(1 << 20).feed(encode_forward(4, batch_of(b"\x01\x00\x00\x00ax"))):
-        three.node.peer_frame("node-3", frame[0], frame[2], frame[3], frame[4])
+    forward(three, put(b"a"))
     answers = [three.put(b"a")]
     three.ticks(5)
     assert three.node.raft.log.last_index == 1, "that of the leader's beginning"
@@ -358,7 +313,7 @@ def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pyt
     three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
     assert [answer[0][2] for answer in answers] == [2, 3]
     ((_, (_, code, forward_id, _)),) = three.wire.take(Opcode.FORWARD_REPLY)
-    assert (code, forward_id) == (Status.OK, 4)
+    assert (code, forward_id) == (Status.OK, 9)
 
 
 @pytest.mark.interpreted
@@ -418,15 +373,12 @@ def test_a_full_store_gets_the_space_that_the_log_keeps_for_reuse(
 
 def test_a_follower_with_a_full_disk_acknowledges_nothing(three: Bench) -> None:
     three.follow()
-    builder = BatchBuilder()
-    builder.append(0, b"")
-    append = Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, builder.take())])
     three.disk.full = True
-    three.receive(append)
+    append(three, put(b"a"))
     assert three.node.raft.log.last_index == 0
     assert three.wire.messages() == []
     three.disk.full = False
-    three.receive(append)
+    append(three, put(b"a"))
     three.sync()
     (reply,) = three.wire.messages()
     assert (reply.kind, reply.index, reply.reject) == (APPEND_REPLY, 1, False)

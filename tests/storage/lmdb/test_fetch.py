@@ -9,13 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from fastkv._core.codes import Kind
-from fastkv._core.log.command import encode_command
-from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.apply import Table
 from fastkv._core.state.store.store_lookup import Span
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
+from tests.kv.machine import delete, segment
 from tests.storage.stores import OpenStore
 
 
@@ -30,10 +28,7 @@ def evict(path: Path) -> None:
 def test_uncached_records_are_fetched(tmp_path: Path, count: int, value_bytes: int) -> None:
     keys = [b"%05d" % number for number in range(count)]
     wanted = [keys[0], keys[count // 2], keys[-1]]
-    builder = BatchBuilder()
-    for key in wanted:
-        builder.append(Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, key))
-    batch = builder.take()
+    batch = segment(1, *map(delete, wanted)).batch
     with OpenStore(tmp_path) as opened:
         assert opened.checkpoint(dict.fromkeys(keys, bytes(32 + value_bytes)), StoreMeta(1, 1, 1, 0)) is None
         table = Table(opened.store.get, key_count=count)

@@ -28,16 +28,8 @@ from tests.storage.postgres.nodes import SCHEMA_1, refusal_of, restore_from, sto
 from tests.storage.postgres.pooler import PGBOUNCER, running_pooler
 from tests.storage.postgres.server import PASSWORD, Server
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("clean_server")]
 needs_pgbouncer = pytest.mark.needs(PGBOUNCER)
-
-
-@pytest.fixture(autouse=True)
-def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
-    yield
-    server.execute("DROP PUBLICATION IF EXISTS everything")
-    server.execute('DROP SCHEMA IF EXISTS node_1, node_2, node_3, fastkv_pg_1, "primary" CASCADE')
 
 
 @pytest.fixture

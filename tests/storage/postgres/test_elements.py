@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import random
 import shutil
-from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -23,20 +22,13 @@ from tests.offline.every_record import LONG_KEY
 from tests.storage.postgres.mirrors import opened, record, settings, write
 from tests.storage.postgres.nodes import kill, restore_from, shown, storage
 from tests.storage.postgres.pooler import PGBOUNCER, running_pooler
-from tests.storage.postgres.server import PASSWORD, Server
+from tests.storage.postgres.server import Server
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("clean_server")]
 
 ODD = [b"", b"text", "ä".encode(), b"\xff\xfe", b"a\0b", b"\\x41", b"\xed\xa0\x80", b"k" * 300, b"\xff" * 70_000]
 SCORES = [0, 1.1, -2.5, 5e-324, -5e-324, 1.7976931348623157e308, float("inf"), float("-inf"), 2**53 - 1]
 COLUMNS = "type, position, id, field_position, field, member, value, score"
-
-
-@pytest.fixture(autouse=True)
-def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
-    yield
-    server.execute("DROP SCHEMA IF EXISTS node_1 CASCADE; DROP ROLE IF EXISTS element_reader")
 
 
 def client_of(node: Node, db: int = 0) -> Any:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import random
 import shutil
-from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -36,16 +35,9 @@ from tests.storage.postgres.engines import Engine
 from tests.storage.postgres.mirrors import NOTHING, Items, opened, record, rows, settings, write
 from tests.storage.postgres.nodes import SCHEMA_1, restore_from, storage
 from tests.storage.postgres.pooler import PGBOUNCER, running_pooler
-from tests.storage.postgres.server import PASSWORD, Server
+from tests.storage.postgres.server import Server
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
-
-
-@pytest.fixture(autouse=True)
-def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
-    yield
-    server.execute("DROP PUBLICATION IF EXISTS everything; DROP SCHEMA IF EXISTS node_1 CASCADE")
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("clean_server")]
 
 
 def content_of(mirror: PostgresMirror) -> list[tuple[bytes, bytes | None]]:
@@ -60,8 +52,7 @@ def test_every_record_is_shown_rebuilt_and_restored(server: Server, tmp_path: Pa
     for entries in BEFORE_UPGRADE, AFTER_UPGRADE:
         for entry in entries:
             state.apply(entry)
-        state.start_checkpoint()
-        state.finish_checkpoint()
+        state.checkpoint()
         assert state.machine.checkpointer.error is None
     contents, state_hash = state.contents(), state.machine.state_hash
     state.stop()

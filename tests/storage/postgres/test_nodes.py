@@ -6,7 +6,6 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -23,19 +22,7 @@ from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.storage.postgres.nodes import refusal_of, shown, storage, until_shown
 from tests.storage.postgres.server import PASSWORD, Server
 
-pytestmark = pytest.mark.e2e
-
-
-@pytest.fixture(autouse=True)
-def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """No test finds the schemas of another."""
-    monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
-    yield
-    if not server.running:          # a test that failed in between has left it so
-        server.start()
-    with server.connect() as connection:
-        for number in (1, 2, 3):
-            connection.execute(f"DROP SCHEMA IF EXISTS node_{number} CASCADE")  # type: ignore[call-overload]
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("clean_server")]
 
 
 def test_the_tables_follow_the_store_and_the_server_may_go_down(server: Server, tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -19,22 +18,13 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restore, save, snapshot
 from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.storage.postgres.nodes import SCHEMA_1, kill, refusal_of, restore_from, shown, storage, until_shown
-from tests.storage.postgres.server import PASSWORD, Server
+from tests.storage.postgres.server import Server
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("clean_server")]
 
 CENTURY_S = 36_500 * 86_400
 ADMIN: dict[str, Any] = {"user": "admin", "password": "correct horse", "timeout": 60}
 VALUES = {b"plain": b"text", b"\xff\x00": b"\x00\xfe", b"expiring": b"1", b"leased": b"2"}
-
-
-@pytest.fixture(autouse=True)
-def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
-    yield
-    if not server.running:
-        server.start()
-    server.execute("DROP SCHEMA IF EXISTS node_1, node_2, node_3 CASCADE")
 
 
 def with_users(directory: Path) -> str:

@@ -8,21 +8,12 @@ from contextlib import closing
 import pytest
 
 from tests.api.redis.client import END, parse
-from tests.api.redis.real_redis import RealRedis, end_of, installed
+from tests.api.redis.real_redis import RealRedis, installed
+from tests.reference.resp import split_replies
 from tests.seeds import seeds
 
 NAMES = ["a", "b", "a*"]
 SCRIPT = "return redis.call('spublish', ARGV[1], 'scripted')"
-
-
-def split(output: bytes) -> list[bytes]:
-    replies, at = [], 0
-    while at < len(output):
-        end = end_of(output, at)
-        assert end is not None
-        replies.append(output[at:end])
-        at = end
-    return replies
 
 
 def random_commands(rng: random.Random, subscriber: bool) -> list[list[str]]:
@@ -57,10 +48,10 @@ def test_random_commands_are_answered_as_by_redis(served, conn, tmp_path, seed):
             ours = client.output(tuple(words)) if number else client.raw(*words)
             real = redis.until(END, words, [b"end"], connection=number).removesuffix(END) if number else redis(*words)
             # The order in which patterns match is unspecified.
-            assert [each for each in split(ours) if b"pmessage" not in each] == [
-                each for each in split(real) if b"pmessage" not in each
+            assert [each for each in split_replies(ours) if b"pmessage" not in each] == [
+                each for each in split_replies(real) if b"pmessage" not in each
             ], command
-            assert sorted(split(ours)) == sorted(split(real)), command
+            assert sorted(split_replies(ours)) == sorted(split_replies(real)), command
 
         for _ in range(200):
             number = rng.choice([0, 0, 1, 2])

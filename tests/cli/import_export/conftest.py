@@ -1,4 +1,4 @@
-"""An empty node and a Redis for each test."""
+"""An empty node, which only this directory uses, and a Redis for each test."""
 
 from __future__ import annotations
 
@@ -7,26 +7,23 @@ from typing import Any
 
 import pytest
 
-from fastkv.version import PROTOCOL_VERSION
 from tests.cli.import_export.following import Source, running_redis
 from tests.e2e.redis_collections import raw_redis
-from tests.fixtures.features import wait_for_version
 from tests.framework.cluster import Node, running_cluster
 
 
 @pytest.fixture(scope="package")
-def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    with running_cluster(tmp_path_factory.mktemp("follow"), 1) as cluster:
-        wait_for_version(cluster.leader(), PROTOCOL_VERSION)
+def own_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    with running_cluster(tmp_path_factory.mktemp("imports"), 1) as cluster:
         yield cluster.leader()
 
 
 @pytest.fixture
-def node(shared_node: Node) -> Node:
-    with raw_redis(shared_node) as execute:
+def node(own_node: Node) -> Node:
+    with raw_redis(own_node) as execute:
         execute("FLUSHALL")
         execute("FUNCTION", "FLUSH")
-    return shared_node
+    return own_node
 
 
 @pytest.fixture
