@@ -83,7 +83,7 @@ class NodeService:
         self.authenticator.on_revoked.append(encoded.drop_sink)
         self.diagnostics = reports.Diagnostics(config, node, self.peers)
         self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
-        self.reports = StatusReports(config, node, sources, encryption, self.diagnostics.client_problems)
+        self.reports = StatusReports(config, node, sources, encryption, self.diagnostics)
 
     def _set_rate_limits(self) -> None:
         values = self.diagnostics.settings.values

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +12,7 @@ from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
+from fastkv.service.diagnostics.reports import Diagnostics
 from fastkv.service.maintenance import describe_quotas, quota_problems
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
@@ -44,10 +45,10 @@ class StatusReports:
 
     def __init__(
         self, config: NodeConfig, node: Node, sources: StatusSources, encryption: NodeTls | None,
-        client_problems: Callable[[], Iterable[str]],
+        diagnostics: Diagnostics,
     ) -> None:  # fmt: skip
         self._config, self._node, self._sources, self._encryption = config, node, sources, encryption
-        self._client_problems = client_problems
+        self._diagnostics = diagnostics
         self.metrics = sources.metrics
 
     def leader(self) -> tuple[str, str]:
@@ -132,7 +133,7 @@ class StatusReports:
         tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
         peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
         peer_problems += [*node.one_way_links.values(), node.readiness.problem]
-        return [node.alarm, *peer_problems, *storage_problems, *self._client_problems()]
+        return [node.alarm, *peer_problems, *storage_problems, *self._diagnostics.client_problems()]
 
     def tls_failures(self) -> list[str]:
         """Describe what is wrong with this node's certificate, and each link that TLS prevents."""
