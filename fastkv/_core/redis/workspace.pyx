@@ -278,7 +278,6 @@ cdef class Workspace(Pages):
         return 0
 
     cdef int notify(self, Key key, int event) except -1:
-        invariant(0 < key.nbytes < KEY_BUFFER_BYTES, "invalid key in an event")
         log_effect(self.events, effect_of(EFFECT_EVENT, key, event), empty())
         return self.hold(key.nbytes + OVERHEAD_BYTES)
 
