@@ -13,11 +13,12 @@ import pytest
 from bench.micro.bench_resp import request
 from bench.micro.data import key, value
 from bench.micro.engine import NOW_MS, BareEngine
-from bench.micro.frontend import LIMIT_BYTES, Frontend, SocketTransport
+from bench.micro.frontend import Frontend, SocketTransport
 from bench.micro.measure import Measure
+from fastkv._core.redis.client_state import FastPath
 from fastkv._core.redis.command_ingress import CommandIngress
-from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv.config import NodeConfig
 from fastkv.version import PROTOCOL_VERSION
 
 DEPTH = 16
@@ -38,9 +39,6 @@ class Owner:
     def rejected(self, connection: RedisConnection, name: bytes) -> None:
         raise AssertionError(f"{name!r} was rejected")
 
-    def input_closed(self, connection: RedisConnection) -> None:
-        """Do nothing."""
-
     def encode_error(self, status: int, text: bytes) -> bytes:
         raise AssertionError(text)
 
@@ -56,12 +54,9 @@ def pipeline() -> Iterator[Callable[[bytes], bytes]]:
     engine = BareEngine(frontend.state)
     commands = CommandIngress(frontend.ingress, engine.engine, lambda: (NOW_MS, True))
     client, server = socket.socketpair()
-    connection = RedisConnection(
-        frontend.outbox, commands, Owner(), request_limit_bytes=LIMIT_BYTES,
-        output_limit_bytes=LIMIT_BYTES,
-    )  # fmt: skip
+    connection = RedisConnection(frontend.outbox, commands, Owner(), NodeConfig())
     connection.connection_made(SocketTransport(server))
-    connection.configure(None, 2, mode=Mode.FAST_PATH, unauthenticated=False)
+    connection.state.fast_path = FastPath.TRANSACTIONS
 
     def execute(stream: bytes) -> bytes:
         memoryview(connection.get_buffer(-1))[: len(stream)] = stream

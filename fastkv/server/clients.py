@@ -60,10 +60,10 @@ class Clients:
                 binary.trim_buffers()
                 yield _fixed_bytes(binary) + self._binary.memory_of(binary), binary
         # The largest transaction has the budget's share for one request.
-        largest = max(self._redis.connections.values(), key=attrgetter("transaction_bytes"), default=None)
+        largest = max(self._redis.connections.values(), key=attrgetter("queue.memory_bytes"), default=None)
         for redis, session in self._redis.connections.items():
             redis.trim_buffers()
-            exempt_bytes = session.transaction_bytes if session is largest else 0
+            exempt_bytes = session.queue.memory_bytes if session is largest else 0
             yield _fixed_bytes(redis) + session.memory_bytes - exempt_bytes, redis
         for http in (*self._http.connections, *(self._etcd.gateway.connections if self._etcd else ())):
             yield _fixed_bytes(http) + http.memory_bytes, http
@@ -79,8 +79,8 @@ class Clients:
         yield from (_describe("binary", each, self._binary.memory_of(each)) for each in self._binary_clients())
         for connection, session in self._redis.connections.items():
             yield _describe("redis", connection, session.memory_bytes) | {
-                "id": session.id, "name": session.name.decode(), "library": session.library.decode(), "db": session.db,
-                "command": (connection.last_command or b"").decode(),
+                "id": session.id, "name": session.info.name.decode(), "library": session.info.library.decode(),
+                "db": session.state.db, "command": session.state.last_command.decode(),
             }  # fmt: skip
         yield from _describe_http("http", self._http)
         if self._etcd is not None:
@@ -92,8 +92,7 @@ class Clients:
         for binary in self._binary_clients():
             binary.set_limiters(binary.caller, self._limiter_of(binary))
         for redis, session in self._redis.connections.items():
-            session.address = self._limiter_of(redis)
-            redis.set_limiters(session.caller, session.address)
+            redis.set_limiters(session.caller, self._limiter_of(redis))
         for grpc in self._etcd.connections if self._etcd is not None else ():
             grpc.address = self._limiter_of(grpc)
 

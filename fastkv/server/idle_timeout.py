@@ -49,9 +49,9 @@ class IdleTimeout:
                 if unread := connection.unread:
                     self._unread[connection] = unread
                 if unread != unread_before.get(connection, 0) or _waits_for_node(connection, session):
-                    session.served_s = int(time.monotonic()) + SWEEP_S      # it may continue until the next sweep
-                elif self._is_too_long(now_s - max(connection.active_s, session.served_s)):
-                    log.debug("closing the idle Redis client at %s (%s)", session.peer, REDIS_TIMEOUT)
+                    session.subscriber.served_s = int(time.monotonic()) + SWEEP_S   # it may last until the next sweep
+                elif self._is_too_long(now_s - max(connection.active_s, session.subscriber.served_s)):
+                    log.debug("closing the idle Redis client at %s (%s)", session.info.peer, REDIS_TIMEOUT)
                     session.connection.close()
             yield
         for each in list(self._binary.connections):
@@ -67,4 +67,4 @@ class IdleTimeout:
 
 
 def _waits_for_node(connection: RedisConnection, session: Session) -> bool:
-    return connection.is_busy or session.subscription_count > 0 or session in session.clients.monitor.viewers
+    return connection.is_busy or session.subscriber.count > 0 or session.subscriber in session.clients.monitor.viewers

@@ -27,10 +27,13 @@ from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.api.etcd.server import WAITING_METHODS
 from fastkv.api.etcd.watch import WatchStream
 from fastkv.api.http.protocol import HttpProtocol
+from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.dispatch import COMMANDS
+from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.messaging.tracker import Tracker
 from fastkv.api.redis.server import RedisServer
-from fastkv.api.redis.session import ClientRegistry, Session
+from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
+from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.chaos.ports import free_ports
 from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
@@ -137,7 +140,7 @@ KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
     "WATCH": (2, lambda at: at.redis(("watch", *names(5000), *names(200, 4000)))),
     "failed WATCH": (2, lambda at: at.redis(("watch", *names(5000), *names(200, 4000), name(5000)))),
     "short MULTI": (10, lambda at: at.redis(then=b"MULTI\r\n" + pack_command(("set", "k", bytes(250_000))))),
-    "long MULTI": (2, lambda at: at.redis(then=b"MULTI\r\n" + b"SET key value\r\nCLIENT ID\r\n" * 2000)),
+    "long MULTI": (2, lambda at: at.redis(then=b"MULTI\r\n" + b"SET k %b\r\nCLIENT ID\r\n" % name(999) * 500)),
     "blocked clients": (200, lambda at: at.redis(then=pack_command(("blpop", name(), 0)))),
     "blocked on many keys": (2, lambda at: at.redis(then=pack_command(("blpop", *names(5000), 0)))),
     "blocked on long keys": (2, lambda at: at.redis(then=pack_command(("blpop", *names(100, 4000), 0)))),
@@ -159,11 +162,13 @@ KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
 """How many connections hold a few megabytes, and what each of them does."""
 
 FIELDS = {
-    Session: "_deadline _held _subscribed_bytes _unconfirmed address caller channels clients connection db "
-    "db_unknown failed_watches id library library_version name on_cluster_port on_sentinel_port patterns peer queue "
-    "queued_db service shard_channels stale started_at subscriptions sync_options watched",
+    Session: "clients command connection id info queue service state subscriber watched",
+    RunningCommand: "deadline held",
+    ClientInfo: "library library_version local_port name on_cluster_port on_sentinel_port peer started_at sync_options",
+    Subscriber: "_id _info _registry _subscribed_bytes _unconfirmed connection names",
+    WatchedKeys: "revisions",
     Tracker: "client id mode pending permissions prefixes redirect",
-    ClientRegistry: "_first_id backups channels counts denials fetch_scripts invalidations listing monitor pause "
+    ClientRegistry: "_first_id backups channels counts denials scripts invalidations listing monitor pause "
     "masters run_id script_messages service sessions started_at stats stats_at_reset",
     RedisServer: "_clients _config _encryption _listeners _next_changes _node _service _tasks connections "
     "block failover limit pops receive_budget requests",

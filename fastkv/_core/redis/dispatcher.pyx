@@ -4,7 +4,7 @@
 |---|---|
 | on keys | it joins the connection's pipeline. A read after a write goes to the leader with it |
 | SELECT, PING, ECHO | this node executes it, and the reply waits for its turn |
-| MULTI … EXEC | the commands are queued here, and join the pipeline as one request |
+| MULTI … EXEC | the commands are queued, and join the pipeline as one request; see `multi_queue.pyx` |
 | one that may block | it is tried in the pipeline, and sent again alone if it has to wait |
 | PUBLISH | this node sends the message when its turn comes. After a script, it joins that in the log |
 
@@ -26,17 +26,19 @@ from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_timeout_ms
+from fastkv._core.redis.client_state cimport BY_LINKS, BY_LOG, QUEUEING, TRANSACTIONS
 from fastkv._core.redis.command_table cimport EXEC_METRIC, MULTI_METRIC, find_command
 from fastkv._core.redis.context cimport (
     AFTER_BLOCK, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS_ELEMENTS, RUNS_SCRIPT, SCANS, WRITES,
 )
 from fastkv._core.redis.engine cimport Engine
+from fastkv._core.redis.multi_queue cimport MultiQueue
 from fastkv._core.redis.pipeline cimport (
     EMPTY, JOINED, MESSAGE, MIGHT_BLOCK, ORDINARY, Pipeline, Request, RequestKind, SENT, STOPPED, STOPPING, TRANSACTION,
 )
 from fastkv._core.redis.requests cimport (
-    CANCELLED, CommandBatch, ENCODED_REPLY, NO_TOUCH, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
-    TRACKS_READS, WOULD_BLOCK, borrow_arguments, read_arguments, write_arguments, write_borrowed,
+    CANCELLED, CommandBatch, ENCODED_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED,
+    WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed,
 )
 from fastkv._core.redis.slices cimport borrow, is_option
 
@@ -62,33 +64,6 @@ cdef Arguments PLACEHOLDER = Arguments([b"ping"])
 cdef class Dispatcher(BaseConnection):
     """The base of `RedisConnection`, which describes the owner."""
 
-    def __cinit__(self):
-        self.pipeline, self.queued_commands = Pipeline(), WriteBuffer()
-
-    @property
-    def is_queueing(self):
-        """Whether the client has begun a transaction of which the owner does not know."""
-        return self.queue.is_open
-
-    @property
-    def queue_size(self):
-        """The number of commands in that transaction, and their bytes."""
-        return self.queue.count, self.queued_commands.length
-
-    @property
-    def no_touch(self):
-        """Whether the client's reads do not count for LRU eviction."""
-        return self.client.flags & NO_TOUCH != 0
-
-    @no_touch.setter
-    def no_touch(self, bint is_on):
-        self.client.flags = self.client.flags & ~<int>NO_TOUCH | (<int>NO_TOUCH if is_on else 0)
-
-    def set_tracking(self, uint64_t tracker_id, uint8_t flags):
-        """Send further requests with this client ID, unless it is 0, and with these `ClientFlag`s for tracking."""
-        self.client.client_id = tracker_id or self.client.client_id
-        self.client.flags = self.client.flags & ~<int>(TRACKED | TRACKS_READS) | flags
-
     def take_back(self, list arguments not None, bint is_muted):
         """Accept a command for the leader that the owner has admitted. It starts at `finish_command`."""
         add_stopped(self, command_of(arguments), Arguments(arguments))
@@ -100,16 +75,18 @@ cdef class Dispatcher(BaseConnection):
         if self.pipeline.trailers.length > MAX_TRAILER_BYTES:
             return NOT_YET
         if command is None and arguments.count == 1 and is_option(name, "multi"):
-            self.last_command = b"multi"
+            self.state.last_command = b"multi"
             return open_queue(self)
         if command is None and arguments.count == 1 and is_option(name, "exec"):
-            self.last_command = b"exec"
+            self.state.last_command = b"exec"
             return send_queue(self)
         if command is None or not is_supported(self, command, arguments):
             return FOR_OWNER
-        self.last_command = command.name
+        self.state.last_command = command.name
         if self.queue.is_open:
             return add_to_queue(self, command, arguments, nbytes)
+        if self.state.fast_path == QUEUEING:
+            return FOR_OWNER
         if command is PUBLISH:
             return send_message(self, arguments, nbytes)
         if command.traits & LOCAL:
@@ -124,16 +101,9 @@ cdef class Dispatcher(BaseConnection):
         cdef bint writes = self.pipeline.writes
         cdef CommandBatch batch = self.commands.open_writes() if writes else self.commands.open_reads()
         if batch is not None:
-            return self.pipeline.join(batch, self, self.client, writes)
+            return self.pipeline.join(batch, self, self.state.client, writes)
         while self.pipeline.stage != EMPTY:
             self.fail_oldest(self.commands.refusal(writes), b"")
-        return 0
-
-    cdef int hand_over_queue(self) except -1:
-        if self.queue.is_open:
-            commands, has_failed = queued(self), self.queue.has_failed
-            close_queue(self)
-            self.owner.continue_transaction(self, commands, has_failed)
         return 0
 
     cdef int write_reply(
@@ -233,11 +203,11 @@ cdef Request* add_request(
         if batch is None:
             refuse(self, metric, self.commands.refusal(writes), b"")
             return NULL
-        pipeline.join(batch, self, self.client, writes)
-        pipeline.label = self.label if self.commands.has_protocol_9() else None
+        pipeline.join(batch, self, self.state.client, writes)
+        pipeline.label = self.state.label if self.commands.has_protocol_9() else None
     pipeline.batch.member_bytes += nbytes
-    self.wrote |= writes
-    return pipeline.add(kind, metric, self.client.db, self.stats.counts.now_us)
+    self.state.wrote |= writes
+    return pipeline.add(kind, metric, self.state.client.db, self.stats.counts.now_us)
 
 
 cdef Verdict send_command(
@@ -246,16 +216,16 @@ cdef Verdict send_command(
     cdef bint writes = command.traits & WRITES != 0 or kind == MIGHT_BLOCK
     cdef CommandBatch stale = None
     if command is OBJECT and is_option(arguments.at(1), "idletime"):    # only the leader knows the reads of all nodes
-        writes = self.commands.engine.workspace.table.recency.is_tracked[self.client.db]
-    if may_publish(command.traits) and self.route == BY_LINKS:
+        writes = self.commands.engine.workspace.table.recency.is_tracked[self.state.client.db]
+    if may_publish(command.traits) and self.state.route == BY_LINKS:
         return AFTER_MESSAGES
     if not has_room(self, writes, nbytes):
         return NOT_YET
     if command.traits & SCANS and self.pipeline.stage != EMPTY and self.pipeline.writes:
         return NOT_YET              # on the leader, it would delay all writes
-    if self.mode & STALE_READS and self.pipeline.stage == EMPTY:
-        stale = None if writes or self.wrote or command.traits & SCANS else CommandBatch()
-    self.used_db = True
+    if self.state.stale and self.pipeline.stage == EMPTY:
+        stale = None if writes or self.state.wrote or command.traits & SCANS else CommandBatch()
+    self.state.used_db = True
     cdef Request* request = add_request(self, kind, command.metric, writes, nbytes, stale)
     if request == NULL:
         return DISPATCHED
@@ -268,7 +238,7 @@ cdef Verdict send_command(
 
 
 cdef inline int write_request(Dispatcher self, Request* request, Command command, Arguments arguments) except -1:
-    if self.mode & KEEPS_POPS and command.traits & POPS_ELEMENTS:
+    if self.keeps_pops and command.traits & POPS_ELEMENTS:
         request.ticket, prefix = self.owner.pops.new_ticket()
         return write_command(self.pipeline.records, Arguments(prefix + arguments[:]))
     return write_command(self.pipeline.records, arguments)
@@ -281,7 +251,7 @@ cdef inline int write_command(WriteBuffer out, Arguments arguments) except -1:
 
 cdef int note_script(Dispatcher self, Command command, arguments) except -1:
     if may_publish(command.traits):
-        self.route = BY_LOG
+        self.state.route = BY_LOG
     if command.traits & NAMES_SCRIPT:
         self.pipeline.scripts = self.pipeline.scripts or set()
         self.pipeline.scripts.add(arguments[1].lower())
@@ -292,10 +262,10 @@ cdef Verdict run_locally(Dispatcher self, Command command, Arguments arguments) 
     cdef Engine engine = self.commands.reader
     if not self.activity.slow.threshold_us and self.pipeline.stage == EMPTY:
         return FOR_OWNER            # it times the command for the slow log
-    if not engine.execute_local(&self.client, command, arguments):
+    if not engine.execute_local(&self.state.client, command, arguments):
         return FOR_OWNER
     if command is SELECT:
-        self.session.select(self.client.db)
+        self.state.used_db = True
     if command is PING and arguments.count == 1:        # health checks are not limited
         record_reply(&self.stats.counts, command.metric, Status.OK, self.stats.counts.now_us)
         self.reply_last(Key(engine.reply.data, engine.reply.length))
@@ -311,13 +281,13 @@ cdef Verdict send_message(Dispatcher self, Arguments arguments, Py_ssize_t nbyte
     """With a user, the reply to the placeholder also proves that this node has the current permissions."""
     cdef Pipeline pipeline = self.pipeline
     cdef bytes reply
-    if self.route == BY_LOG:
+    if self.state.route == BY_LOG:
         return FOR_OWNER if pipeline.stage == EMPTY else send_command(self, PUBLISH, arguments, nbytes, ORDINARY)
     if self.owner.should_delay_publish():
         return FOR_OWNER
     if not has_room(self, False, nbytes):
         return NOT_YET
-    self.route = BY_LINKS
+    self.state.route = BY_LINKS
     if pipeline.stage != EMPTY or self.grants is not None:
         if add_request(self, MESSAGE, PUBLISH.metric, False, nbytes, None) != NULL:
             pipeline.messages[pipeline.end - 1] = [(0, arguments[1], arguments[2])]
@@ -353,11 +323,11 @@ cdef int add_stopped(Dispatcher self, Command command, Arguments arguments) exce
     """Add a command to the empty pipeline, as if the engine had stopped at it."""
     cdef Pipeline pipeline = self.pipeline
     pipeline.move(STOPPED)
-    pipeline.client, pipeline.writes = self.client, True
-    pipeline.label = self.label if self.commands.has_protocol_9() else None
-    self.wrote, self.used_db, self.finds_elements = True, True, False
+    pipeline.client, pipeline.writes = self.state.client, True
+    pipeline.label = self.state.label if self.commands.has_protocol_9() else None
+    self.state.wrote, self.state.used_db, self.finds_elements = True, True, False
     cdef RequestKind kind = MIGHT_BLOCK if command.find_timeout(arguments) else ORDINARY
-    cdef Request* request = pipeline.add(kind, command.metric, self.client.db, self.stats.counts.now_us)
+    cdef Request* request = pipeline.add(kind, command.metric, self.state.client.db, self.stats.counts.now_us)
     return write_request(self, request, command, arguments)
 
 
@@ -401,7 +371,7 @@ cdef int finish_blocking(Dispatcher self, uint16_t status, uint8_t flags, Key bo
 
 
 cdef int reply_cancelled(Dispatcher self, bytes error) except -1:
-    cdef bytes reply = error or (b"_\r\n" if self.client.protocol == 3 else b"*-1\r\n")
+    cdef bytes reply = error or (b"_\r\n" if self.state.client.protocol == 3 else b"*-1\r\n")
     if self.is_gone():
         self.close()
     self.reply_first(borrow(reply))
@@ -411,88 +381,85 @@ cdef int reply_cancelled(Dispatcher self, bytes error) except -1:
 # -- transactions ------------------------------------------------------------------------------------------------------
 
 cdef Verdict open_queue(Dispatcher self) except *:
-    if self.queue.is_open or not self.mode & TRANSACTIONS or not self.commands.has_effects():
+    if self.queue.is_open:
         return FOR_OWNER
     self.queue.is_open = True
+    self.queue.needs_session = self.state.fast_path != TRANSACTIONS or not self.commands.has_effects()
     is_within_rate(self)            # to refuse it would change what the following commands mean
     answer(self, MULTI_METRIC, borrow(b"+OK\r\n"))
     return DISPATCHED
 
 
 cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes) except *:
-    if command is SELECT or self.queued_commands.length + nbytes > self.queue_limit_bytes:
+    if command is SELECT:
         return FOR_OWNER
+    if self.queue.length + nbytes > self.queue.short_bytes:
+        self.queue.needs_session = True
+        if self.queue.exceeded_limit(nbytes, arguments.count) is not None:
+            return FOR_OWNER        # it counts the text without the framing
     if not is_within_rate(self):
-        self.queue.has_failed = True
+        self.queue.open(has_failed=True)
         refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
         return DISPATCHED
-    write_borrowed(self.queued_commands, arguments)
-    self.queue.count += 1
+    if not self.queue.has_failed:
+        write_borrowed(self.queue, arguments)
+        self.queue.count += 1
+        self.queue.argument_count += arguments.count
     self.queue.message_count += command is PUBLISH
     if command is PUBLISH or command.traits & LOCAL:
         self.queue.local_count += 1
     else:
-        self.queue.traits, self.used_db = self.queue.traits | command.traits, True
+        self.queue.traits, self.state.used_db = self.queue.traits | command.traits, True
     count_untimed(self, command.metric, Status.OK)      # EXEC has its latency
     self.reply_last(borrow(b"+QUEUED\r\n"))
     return DISPATCHED
 
 
 cdef Verdict send_queue(Dispatcher self) except *:
-    cdef Queue queue = self.queue
+    cdef MultiQueue queue = self.queue
     cdef bint has_script = may_publish(queue.traits)
-    cdef bint logs_messages = queue.message_count and (has_script or self.route == BY_LOG)
+    cdef bint logs_messages = queue.message_count and (has_script or self.state.route == BY_LOG)
     cdef bint writes = queue.traits & WRITES != 0 or logs_messages
-    if not queue.is_open or queue.has_failed:
+    if not queue.is_open or queue.needs_session:
         return FOR_OWNER
     if queue.local_count == queue.count and self.pipeline.stage == EMPTY:
         return FOR_OWNER            # it needs no leader
-    if has_script and self.route == BY_LINKS:
+    if has_script and self.state.route == BY_LINKS:
         return AFTER_MESSAGES
-    if not has_room(self, writes, self.queued_commands.length):
+    if not has_room(self, writes, queue.length):
         return NOT_YET
-    if add_request(self, TRANSACTION, EXEC_METRIC, writes, self.queued_commands.length, None) != NULL:
+    if add_request(self, TRANSACTION, EXEC_METRIC, writes, queue.length, None) != NULL:
         if queue.traits & RUNS_SCRIPT:
-            for arguments in queued(self):
+            for arguments in queue.commands():
                 note_script(self, command_of(arguments), arguments)
         if logs_messages:
-            self.route = BY_LOG
+            self.state.route = BY_LOG
         elif queue.message_count:
             hold_messages(self)
         self.pipeline.records.put_u8(RECORD_TRANSACTION)
         self.pipeline.records.put_u32(0)        # no watches
         self.pipeline.records.put_u32(<uint32_t>queue.count)
-        self.pipeline.records.put(self.queued_commands.data, self.queued_commands.length)
-    close_queue(self)
+        self.pipeline.records.put(queue.data, queue.length)
+    queue.reset()
     return DISPATCHED
 
 
 cdef int hold_messages(Dispatcher self) except -1:
     """Replace each queued PUBLISH with a placeholder, and keep its message until the transaction has committed."""
-    cdef list commands = queued(self), messages = []
-    self.queued_commands.length = 0
+    cdef list commands = self.queue.commands(), messages = []
+    self.queue.length = 0
     for position, arguments in enumerate(commands):
         if command_of(arguments) is PUBLISH:
             messages.append((position, arguments[1], arguments[2]))
-            write_borrowed(self.queued_commands, PLACEHOLDER)
+            write_borrowed(self.queue, PLACEHOLDER)
         else:
-            write_arguments(self.queued_commands, arguments)
-    self.pipeline.messages[self.pipeline.end - 1], self.route = messages, BY_LINKS
+            write_arguments(self.queue, arguments)
+    self.pipeline.messages[self.pipeline.end - 1], self.state.route = messages, BY_LINKS
     return 0
 
 
 cdef inline Command command_of(list arguments):
     return find_command(<bytes>arguments[0], len(<bytes>arguments[0]))
-
-
-cdef list queued(Dispatcher self):
-    cdef Cursor cursor
-    cursor_init(&cursor, self.queued_commands.data, self.queued_commands.length)
-    return [read_arguments(&cursor) for _ in range(self.queue.count)]
-
-
-cdef inline void close_queue(Dispatcher self) noexcept:
-    self.queue, self.queued_commands.length = Queue(False, False, 0, 0, 0, 0), 0
 
 
 # -- this node's replies -----------------------------------------------------------------------------------------------
@@ -558,7 +525,7 @@ cdef inline int finish_oldest(Dispatcher self, uint16_t status) except -1:
 
 cdef int answer_oldest(Dispatcher self, uint16_t status, Key reply) except -1:
     cdef Request request = self.pipeline.request(self.pipeline.head)[0]
-    self.wrote &= self.pipeline.writes
+    self.state.wrote &= self.pipeline.writes
     if request.kind == MESSAGE:
         return publish_oldest(self)
     if request.kind == TRANSACTION:

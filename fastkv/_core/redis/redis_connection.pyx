@@ -15,7 +15,7 @@ from asyncio import get_running_loop
 
 cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
-from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
+from libc.stdint cimport uint16_t, uint32_t, uint8_t
 
 from fastkv._core.codes cimport PRIVATE_DB, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
@@ -29,13 +29,12 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.client_state cimport ClientState, OFF
 from fastkv._core.redis.command_ingress cimport CommandIngress
-from fastkv._core.redis.dispatcher cimport (
-    AFTER_MESSAGES, DISPATCHED, Dispatcher, FAST_PATH, FOR_OWNER, NOT_YET, Verdict,
-)
+from fastkv._core.redis.dispatcher cimport AFTER_MESSAGES, DISPATCHED, Dispatcher, FOR_OWNER, NOT_YET, Verdict
+from fastkv._core.redis.multi_queue cimport MultiQueue
 from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
 from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.requests cimport Client, RESUMES
 from fastkv._core.redis.slices cimport borrow
 
 from fastkv._core.frontend.resp import RespProtocolError
@@ -51,7 +50,6 @@ QUIET_S = 0.25
 cdef enum:
     SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
     SLICE_COMMANDS = 1000           # the same for commands that this node executes itself
-    MAX_QUEUE_BYTES = 1 << 18       # a larger transaction is left to the owner, which knows its limits
     MAX_PUSHED_BYTES = 1 << 16      # of pub/sub messages that wait for the end of the iteration
     MESSAGE_BYTES = 256             # the memory of a PUBLISH in a pipeline, besides its text
     CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
@@ -62,7 +60,6 @@ cdef double HOLD_S = 0.05
 cdef tuple TRANSACTION_COMMANDS = (b"watch", b"multi", b"exec", b"discard", b"reset")
 cdef bytes PIPELINE_TOO_LONG = b"-NOTDONE pipeline exceeds limits.pipeline_bytes; send it in parts\r\n"
 cdef bytes SHUTTING_DOWN = b"-NOTDONE the node is shutting down; try another node\r\n"
-cdef uint64_t last_client_id = 0
 
 
 #   SERVING ◄──► REJECTING
@@ -129,7 +126,6 @@ cdef class RedisConnection(Dispatcher):
     cdef bint is_yielding               # a slice was used up, and `_resume` is scheduled
     cdef int slice_commands             # that this node has executed itself since the last yield
     cdef bint eof                       # the client has shut down its sending side
-    cdef uint64_t dispatched
     cdef public object on_input         # None, or called when further commands may have been received
     cdef public object on_command       # None, or called with the arguments of each command as it starts
     cdef public object on_idle          # None, or called when all commands have their replies, before those are sent
@@ -137,17 +133,13 @@ cdef class RedisConnection(Dispatcher):
     cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
     cdef Py_ssize_t pipeline_limit_bytes
 
-    def __init__(
-        self, Outbox outbox not None, CommandIngress commands not None, owner, *, Py_ssize_t request_limit_bytes,
-        Py_ssize_t output_limit_bytes, Py_ssize_t pipeline_limit_bytes=64 << 20,
-    ):
-        global last_client_id
-        BaseConnection.__init__(self, outbox, output_limit_bytes)
-        self.reader, self.commands, self.owner = RequestReader(request_limit_bytes), commands, owner
-        self.pipeline_limit_bytes, self.activity = pipeline_limit_bytes, commands.engine.activity
-        self.queue_limit_bytes = min(request_limit_bytes, <Py_ssize_t>MAX_QUEUE_BYTES)
-        last_client_id += 1
-        self.client = Client(last_client_id, NULL, 0, 0, 2, RESUMES)
+    def __init__(self, Outbox outbox not None, CommandIngress commands not None, owner, config):
+        limits = config.limits
+        BaseConnection.__init__(self, outbox, limits.output_bytes)
+        self.reader, self.commands, self.owner = RequestReader(limits.client_frame_bytes), commands, owner
+        self.pipeline_limit_bytes, self.activity = limits.pipeline_bytes, commands.engine.activity
+        self.state, self.pipeline, self.keeps_pops = ClientState(), Pipeline(), config.server.redis_pop_recovery
+        self.queue = MultiQueue(limits.client_frame_bytes, limits.request_memory_bytes)
 
     cdef int move(self, Phase phase, Rejection rejection=None) except -1:
         if phase != CLOSING and phase not in NEXT_PHASES[self.phase]:
@@ -209,7 +201,7 @@ cdef class RedisConnection(Dispatcher):
         cdef Pipeline pipeline = self.pipeline
         return (
             self.reader.spare_bytes + self.reader.slots * <Py_ssize_t>sizeof(Argument)
-            + self.queued_commands.capacity + (0 if self.blocked is None else self.blocked.memory_bytes)
+            + self.queue.memory_bytes + (0 if self.blocked is None else self.blocked.memory_bytes)
             + pipeline.requests.capacity + pipeline.records.capacity + pipeline.trailers.capacity
             + sum([MESSAGE_BYTES + len(channel) + len(text)
                    for messages in pipeline.messages.values() for _, channel, text in messages])
@@ -218,7 +210,7 @@ cdef class RedisConnection(Dispatcher):
     def trim_buffers(self):
         """Free the buffers that are kept only for later requests."""
         cdef Pipeline pipeline = self.pipeline
-        for each in (self.out, self.queued_commands, pipeline.requests, pipeline.records, pipeline.trailers):
+        for each in (self.out, self.queue, pipeline.requests, pipeline.records, pipeline.trailers):
             each.trim()
 
     def connection_lost(self, exc):
@@ -231,7 +223,6 @@ cdef class RedisConnection(Dispatcher):
     cdef int drop_commands(self) except -1:
         """Free what will never be executed. The connection itself is freed only by a full garbage collection."""
         self.reader = RequestReader(self.reader.limit_bytes)
-        self.queued_commands.clear()
         if self.pipeline.stage == STOPPED and self.blocked is None:
             self.pipeline.records.clear()
             self.pipeline.messages.clear()
@@ -350,7 +341,7 @@ cdef class RedisConnection(Dispatcher):
         return self.transport is not None and not self.transport.is_closing()
 
     cdef int continue_stopped(self) except -1:
-        if self.mode & FAST_PATH or not self.pipeline.writes:
+        if self.state.fast_path != OFF or not self.pipeline.writes:
             return self.resume()
         self.wait(NOTHING, OWNER)
         self.owner.hold_writes(self)
@@ -381,7 +372,7 @@ cdef class RedisConnection(Dispatcher):
         self.burst.is_pipelined |= not is_last
         if self.pipeline.stage > JOINED:
             return False
-        if self.mode & FAST_PATH and not reader.oversized:
+        if self.state.fast_path != OFF and not reader.oversized:
             arguments.clear()
             for i in range(reader.count):
                 arguments.add(Key(reader.data + reader.start + reader.arguments[i].at, reader.arguments[i].nbytes))
@@ -398,14 +389,14 @@ cdef class RedisConnection(Dispatcher):
             return False
         else:
             self.pass_to_owner()
-        self.dispatched += 1
+        # Closing the connection after an oversized request would make the client resend the commands before it.
+        reader.skips = not reader.unauthenticated
         self.slice_commands += self.pipeline.stage == EMPTY
         return True
 
     cdef int pass_to_owner(self) except -1:
         """Only the owner knows what a refusal means for its transaction, so it also gets the commands to refuse."""
         cdef uint16_t status = Status.OK
-        self.hand_over_queue()
         if self.limited and not self.begin_request():
             status = Status.OVERLOADED
         if self.reader.oversized:
@@ -416,8 +407,8 @@ cdef class RedisConnection(Dispatcher):
         self.active_s = self.stats.counts.now_s
         if self.on_command is not None and status == Status.OK:
             self.on_command(arguments)
-        reply = self.owner.command(self, arguments, status)
-        return 0 if reply is None else self.accept_reply(reply)
+        self.owner.command(self, arguments, status)
+        return 0
 
     cdef int reject_backlog(self) except -1:
         """Count and discard commands, and send their errors as the client reads. Stop rejecting when both are done."""
@@ -437,7 +428,6 @@ cdef class RedisConnection(Dispatcher):
         if rejection.count:
             return self.yield_loop()
         self.move(SERVING if self.phase == REJECTING else CLOSING)
-        self.hand_over_queue()
         if rejection.has_select:
             self.owner.rejected(self, b"select")
         self.owner.rejected(self, rejection.last_name)
@@ -458,8 +448,6 @@ cdef class RedisConnection(Dispatcher):
 
         Nothing is parsed while the client may be authenticating, because the size limit depends on the result.
         """
-        # Closing the connection after an oversized request would make the client resend the commands before it.
-        self.reader.skips = self.dispatched > 0 and not self.reader.unauthenticated
         return not (self.waits_for == OWNER and self.reader.unauthenticated) and self.reader.next()
 
     cdef bint has_backlog(self) noexcept:
@@ -473,15 +461,6 @@ cdef class RedisConnection(Dispatcher):
         return self.reader.complete and self.reader.end - self.reader.start > self.pipeline_limit_bytes
 
     # -- replies -------------------------------------------------------------------------------------------------------
-
-    cdef int accept_reply(self, bytes reply) except -1:
-        """Take the owner's reply to the last command. For a stopped pipeline, it only says that this may continue."""
-        self.wait(OWNER, NOTHING)
-        if self.can_resume():
-            return self.resume()
-        self.end_request()
-        reply = self.without_resend(reply)
-        return self.reply_first(borrow(reply))
 
     cdef bytes without_resend(self, bytes error):
         """Hold a LOADING error back, or make it NOTDONE in a pipeline."""
@@ -548,18 +527,12 @@ cdef class RedisConnection(Dispatcher):
 
     # -- called by the owner -------------------------------------------------------------------------------------------
 
-    def configure(
-        self, caller, uint8_t protocol, RateLimiter address=None, *, int mode, bint unauthenticated, uint8_t db=0,
-    ):
-        """Set the principal, the RESP version, the rate limiters, the database and the `Mode`."""
+    def set_caller(self, caller, RateLimiter address, *, bint is_anonymous):
+        """Execute later commands as `caller`, within its rate limits and those of the client's address."""
         self.set_principal(caller)
         self.set_limiters(caller, address)
-        self.client.protocol, self.client.db, self.mode = protocol, db, mode
-        self.reader.unauthenticated = unauthenticated
-
-    def leave_fast_path(self):
-        """Pass all further commands to the owner, until it calls `configure`."""
-        self.mode &= ~FAST_PATH
+        self.reader.unauthenticated = is_anonymous
+        self.reader.skips = self.waits_for == OWNER and not is_anonymous
 
     @property
     def has_requests_in_flight(self):
@@ -573,7 +546,13 @@ cdef class RedisConnection(Dispatcher):
         if last:
             self.push(data)
             self.close()
-        self.accept_reply(b"" if last else data)
+        self.wait(OWNER, NOTHING)
+        if self.can_resume():       # the owner has only let a stopped pipeline continue
+            self.resume()
+        else:
+            self.end_request()
+            data = self.without_resend(b"" if last else data)
+            self.reply_first(borrow(data))
         self.flush()
 
     @property
@@ -683,10 +662,8 @@ def fan_out(dict connections not None, tuple fields not None, Py_ssize_t limit_b
     for field in fields:
         encoder.bulk(field)
     cdef bytes array = encoder.take(), push = b">" + array[1:]
-    for subscriber, each in connections.items():
-        connection = <RedisConnection>each if type(each) is RedisConnection else None
-        if connection is None or not connection.offer(
-                names, push if connection.client.protocol == 3 else array, limit_bytes):
+    for subscriber, connection in connections.items():
+        if not connection.offer(names, push if connection.state.client.protocol == 3 else array, limit_bytes):
             rest.append(subscriber)
     return rest
 

@@ -6,7 +6,7 @@
 
 The engine executes every command on keys, and the connection sends most of them there itself.
 
-* `session` holds the state of a connection, and `dispatch` looks up and executes the remaining commands.
+* `session` joins the parts of a connection's state, and `dispatch` looks up and executes the remaining commands.
 * `command_table` defines the command descriptor.
 * `commands/` has their handlers, including the transactions that the connection does not send itself, and the pops that
   have to wait. `messaging/` has pub/sub.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Literal
 
 from fastkv.config import HostPort, NodeConfig, parse_host_port
 from fastkv.config.settings import AUTO
@@ -43,22 +43,14 @@ def redis_address(config: NodeConfig, status: NodeStatus, node_id: str) -> HostP
     return advertised or peer_address(config, status, node_id)
 
 
-def cluster_address(config: NodeConfig, status: NodeStatus, node_id: str) -> HostPort | None:
-    """Return the address at which clients reach a member's Redis Cluster port, or None if it has none."""
-    reported = _report_of(config, status, node_id)
-    if not isinstance(port := reported.get("redis_cluster_port"), int):
+def port_address(
+    config: NodeConfig, status: NodeStatus, node_id: str, kind: Literal["redis_cluster", "sentinel"]
+) -> HostPort | None:
+    """Return the address at which clients reach a member's Redis Cluster or Sentinel port, or None if it has none."""
+    reported, base = _report_of(config, status, node_id), redis_address if kind == "sentinel" else peer_address
+    if not isinstance(port := reported.get(f"{kind}_port"), int):
         return None
-    advertised = parse_host_port(str(reported.get("redis_cluster_address")))
-    return advertised or peer_address(config, status, node_id)._replace(port=port)
-
-
-def sentinel_address(config: NodeConfig, status: NodeStatus, node_id: str) -> HostPort | None:
-    """Return the address at which clients reach a member's Sentinel port, or None if it has none."""
-    reported = _report_of(config, status, node_id)
-    if not isinstance(port := reported.get("sentinel_port"), int):
-        return None
-    advertised = parse_host_port(str(reported.get("sentinel_address")))
-    return advertised or redis_address(config, status, node_id)._replace(port=port)
+    return parse_host_port(str(reported.get(f"{kind}_address"))) or base(config, status, node_id)._replace(port=port)
 
 
 def cluster_id(config: NodeConfig, node_id: str) -> str:

@@ -1,7 +1,7 @@
 """The table of all Redis commands, and their dispatch.
 
 The commands of a connection execute in order: `dispatch` is called for a command only after the previous one has its
-reply. While `Session.fast_path_allowed` is true, the compiled connection sends most commands to the engine itself.
+reply. The connection sends most commands to the engine itself, as far as `Session.choose_fast_path` allows.
 """
 
 from __future__ import annotations
@@ -55,7 +55,6 @@ TOPICS = {
     "scripting": (scripts,),
     "sentinel": (sentinel,),
     "server": (server_commands, databases, info, replication, config_command, sync, diagnosis),
-    "transactions": (multi,),
 }
 COMMANDS = ENGINE_COMMANDS | {
     command.name.encode(): command._replace(topic=topic)
@@ -64,7 +63,8 @@ COMMANDS = ENGINE_COMMANDS | {
     for command in module.COMMANDS
 }
 """All commands by name."""
-COMMANDS |= {each.name.encode(): each for module in (acl, command_info) for each in module.build_commands(COMMANDS)}
+for _module in (multi, acl, command_info):
+    COMMANDS |= {each.name.encode(): each for each in _module.build_commands(COMMANDS)}
 COMMANDS |= {
     name + b"|help": help_command(each.name, subcommands_of(COMMANDS, each.name))
     for name, each in COMMANDS.items()
@@ -83,11 +83,11 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
 
     The first argument is the command's name, in any case. `over_limit` is the error if the command exceeds a limit.
     """
-    skipped, session.skip_next_reply = session.skip_next_reply, False
+    skipped, session.state.skip_next_reply = session.state.skip_next_reply, False
     try:
         result = await _execute(session, arguments, over_limit)
         if result is TAKEN_BACK:
-            session.connection.take_back(arguments, skipped or session.replies_off)
+            session.connection.take_back(arguments, skipped or session.state.replies_off)
             return result
     except CommandError as error:
         result = error.with_traceback(None)     # a cycle through this frame would keep the arguments
@@ -95,43 +95,20 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
         if arguments[0].lower() == b"select":
             _after_failed_select(session, arguments)
     finally:
-        session.runs_write = False
         tracking.after_command(session, arguments[0])
-    if skipped or session.replies_off:
+    if skipped or session.state.replies_off:
         result = _silence(session, result)
-    return await session.share_subscriptions(result, ends_command=True) if session.subscriptions_changed else result
+    if session.subscriber.has_changed:
+        return await session.subscriber.confirm(session.clients.counts.share(), result, ends_command=True)
+    return result
 
 
 def _silence(session: Session, reply: Reply) -> Reply:
     """Return what is sent despite CLIENT REPLY OFF or SKIP: the reply to ON, and the confirmations of subscriptions."""
-    if reply is OK and session.connection.last_command == b"client|reply":
+    if reply is OK and session.state.last_command == b"client|reply":
         return reply
     parts = reply if isinstance(reply, list) else [reply]       # those of EXEC
     return ReplySequence(each for each in parts if isinstance(each, ReplySequence))
-
-
-def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | None:
-    """Execute MULTI or queue a command after it, and return the reply. This saves a task for each such command.
-
-    Return None if the command needs `dispatch`.
-    """
-    if session.caller is ANONYMOUS or session.replies_off or session.skip_next_reply or session.subscriber_mode:
-        return None
-    command = COMMANDS.get(arguments[0].lower())
-    if command is None or command.group or not command.accepts_count(len(arguments)) or session.clients.needs_dispatch:
-        return None
-    session.connection.last_command = command.name.encode()
-    if session.queue is None:
-        return multi.open_transaction(session) if command.name == "multi" else None
-    if not command.queueable or command.no_multi or command.remedy:
-        return None
-    if command.has(CommandTrait.NAMES_SCRIPT) and session.service.commands.scripts.source(arguments[1]) is None:
-        return None
-    try:
-        return multi.queue(session, command, arguments)
-    except CommandError as error:
-        session.log_if_denied(error, arguments[0])
-        return multi.flag_transaction_error(session, arguments, error)
 
 
 def observe(session: Session, arguments: list[bytes]) -> None:
@@ -143,7 +120,7 @@ def observe(session: Session, arguments: list[bytes]) -> None:
     is_allowed = (session.caller is not ANONYMOUS or not command.requires_auth) and not command.remedy
     if session.clients.monitor.is_recording and is_allowed and command.name != "monitor":
         words = abbreviate(Arguments(redact(arguments)), MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES)
-        session.clients.monitor.record(session.db, words, session.peer)
+        session.clients.monitor.record(session.state.db, words, session.info.peer)
 
 
 def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
@@ -151,8 +128,8 @@ def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
 
     ioredis sends SELECT when it connects and only logs a failure, so it would use another application's keys.
     """
-    if not session.connection.used_db and session.queue is None and list(arguments[1:]) != [b"0"]:
-        session.db_unknown = True
+    if not session.state.used_db and not session.queue.is_open and list(arguments[1:]) != [b"0"]:
+        session.state.db_unknown = True
 
 
 async def _execute(session: Session, arguments: list[bytes], over_limit: CommandError | None) -> Reply:
@@ -160,7 +137,7 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if over_limit is not None and arguments[0].lower() not in NEVER_LIMITED:
             raise over_limit
         command = find(COMMANDS, arguments)
-        session.connection.last_command = command.name.encode()
+        session.state.last_command = command.name.encode()
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
@@ -168,10 +145,10 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
             return to_reply(executed)
         if session.clients.is_redirecting:
             redirect(session, command, arguments)
-        session.runs_write = is_write(session, command, arguments)
-        if command.has(CommandTrait.NAMES_SCRIPT) and session.clients.fetch_scripts is not None:
-            await session.clients.fetch_scripts(arguments[1:2])
-        if session.queue is not None and command.queueable:
+        session.command.writes = command.name == "exec" or is_write(session, command, arguments)
+        if command.has(CommandTrait.NAMES_SCRIPT):
+            await session.clients.scripts.fetch(arguments[1:2])
+        if session.queue.is_open and command.queueable:
             return multi.queue(session, command, arguments)
     except CommandError as error:
         raise multi.flag_transaction_error(session, arguments, error) from None
@@ -191,7 +168,7 @@ def _log_if_slow(session: Session, command: Command, arguments: list[bytes], sec
     works = (command.topic == "server" and command.name != "sync") or command.has(CommandTrait.LOCAL)
     if works and session.clients.stats.sessions.is_slow(seconds):
         words = abbreviate(Arguments(redact(arguments)), SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES)
-        session.clients.stats.sessions.slow.on_slow(session.label, session.db, words, int(1e6 * seconds))
+        session.clients.stats.sessions.slow.on_slow(session.state.label, session.state.db, words, int(1e6 * seconds))
 
 
 def _check_allowed(session: Session, command: Command) -> None:
@@ -200,14 +177,14 @@ def _check_allowed(session: Session, command: Command) -> None:
         raise CommandError("NOAUTH Authentication required.", "UNAUTHENTICATED")
     if command.remedy:
         raise CommandError(f"ERR {' is '.join(command.documentation)}")
-    if session.subscriber_mode and not command.while_subscribed:
+    if session.subscriber.is_restricted and not command.while_subscribed:
         raise CommandError(f"ERR Can't execute '{command.name}': {SUBSCRIBER_MODE_ERROR}")
-    if session.queue is not None and command.no_multi:
+    if session.queue.is_open and command.no_multi:
         raise CommandError("ERR Command not allowed inside a transaction")
 
 
 async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
-    request = CommandRequest([arguments], session.require_db(), session.protocol, tracking=session.tracking)
+    request = CommandRequest([arguments], session.require_db(), session.state.protocol, tracking=session.tracking)
     is_kept = command.has(CommandTrait.POPS_ELEMENTS) and session.service.config.server.redis_pop_recovery
     if is_kept or command.find_timeout(arguments):
         return TAKEN_BACK
@@ -215,5 +192,5 @@ async def _execute_in_engine(session: Session, command: Command, arguments: list
         await session.order_script()
     if command.writes:
         return to_reply(await session.write(request))
-    stale = session.stale and not command.has(CommandTrait.SCANS)
+    stale = session.state.stale and not command.has(CommandTrait.SCANS)
     return to_reply(await session.read(request, stale=stale))

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.master import Health, Topology, can_serve
-from fastkv.api.redis.replies import Push, encode
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN
 from fastkv.api.redis.sentinel_events import EVENT_NAMES, events_between
 from fastkv.api.redis.session import ClientRegistry, Session
 
@@ -83,7 +83,7 @@ class FailoverMonitor:
         lacks_space = status.disk_exhausted and any(node.health == Health.SERVING for node in topology.nodes.values())
         if serves_reads and self._masters.is_out_of_service:
             self._masters.is_out_of_service = False
-            self._send_away(lambda session: session.needs_master)       # they remember that this node was not one
+            self._send_away(lambda session: session.info.needs_master)       # they remember that this node was not one
         if serves_reads and not lacks_space:
             self._outage_since, self._logged = None, False
             return
@@ -92,10 +92,11 @@ class FailoverMonitor:
         if now - since < grace_s:
             return
         if serves_reads:        # so a client that returns may stay, and the sentinel still works
-            self._send_away(lambda each: each.started_at <= since and not (_reads_locally(each) or _listens(each)))
+            self._send_away(lambda each: each.info.started_at <= since and not (_reads_locally(each) or _listens(each)))
         else:
             self._masters.is_out_of_service, has_alarm = True, bool(status.alarm)
-            self._send_away(lambda each: each.started_at <= now - grace_s and (has_alarm or not _reads_locally(each)))
+            before = now - grace_s
+            self._send_away(lambda each: each.info.started_at <= before and (has_alarm or not _reads_locally(each)))
 
     def _send_away(self, applies: Callable[[Session], bool]) -> None:
         for session in list(filter(applies, self._sessions)):
@@ -112,22 +113,24 @@ class FailoverMonitor:
             log.info("the master for Redis clients changed from %s to %s", old.master.node_id, new.master.node_id)
         for on_sentinel_port in (False, True):
             for channel, text in events_between(self._config, old, new, on_sentinel_port=on_sentinel_port):
-                for session in [each for each in self._sessions if each.on_sentinel_port == on_sentinel_port]:
+                for session in [each for each in self._sessions if each.info.on_sentinel_port == on_sentinel_port]:
                     _deliver(session, channel, text.encode())
 
 
 def _reads_locally(session: Session) -> bool:
-    return session.stale and not session.subscription_count
+    return session.state.stale and not session.subscriber.count
 
 
 def _listens(session: Session) -> bool:
-    return session.on_sentinel_port or any(name in session.channels or name in session.patterns for name in EVENT_NAMES)
+    names = session.subscriber.names
+    return session.info.on_sentinel_port or any(names[kind].keys() & EVENT_NAMES for kind in (CHANNEL, PATTERN))
 
 
 def _deliver(session: Session, channel: bytes, text: bytes) -> None:
     """Send an event to a session that has subscribed to it. An application's patterns, such as `*`, do not match."""
-    if channel in session.channels:
-        session.push_message(encode(Push((b"message", channel, text)), session.protocol))
-    for pattern in list(session.patterns):
-        if (session.on_sentinel_port or session.used_sentinel or pattern in EVENT_NAMES) and matches(pattern, channel):
-            session.push_message(encode(Push((b"pmessage", pattern, channel, text)), session.protocol))
+    if channel in session.subscriber.names[CHANNEL]:
+        session.subscriber.send(b"message", channel, text)
+    asks_sentinel = session.info.on_sentinel_port or session.info.used_sentinel
+    for pattern in list(session.subscriber.names[PATTERN]):
+        if (asks_sentinel or pattern in EVENT_NAMES) and matches(pattern, channel):
+            session.subscriber.send(b"pmessage", pattern, channel, text)

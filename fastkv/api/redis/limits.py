@@ -10,12 +10,9 @@ from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
 ELEMENT_BYTES = 16
 """The overhead counted for each element of a reply, in addition to its text."""
-QUEUED_COMMAND_BYTES, QUEUED_ARGUMENT_BYTES = 192, 64
-"""The memory for a command after MULTI, and for each of its arguments, besides their text."""
 MAX_WATCHED_KEYS = 100_000
 MAX_WATCHED_BYTES = 64 << 20
 WATCHED_KEY_BYTES = 192
-SUBSCRIPTION_MEMORY_BYTES = 384
 """The memory for each, besides its name."""
 MAX_CHANNELS_BYTES = 8 << 20
 MAX_PATTERNS_BYTES = 256 << 10

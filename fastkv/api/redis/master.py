@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from fastkv.api.redis.discovery import redis_address, sentinel_address
+from fastkv.api.redis.discovery import port_address, redis_address
 from fastkv.config import HostPort
 from fastkv.node import NodeStatus
 from fastkv.service.node_service import NodeService
@@ -174,7 +174,7 @@ class MasterTracker:
         return Instance(
             name,
             redis_address(config, status, name),
-            sentinel_address(config, status, name),
+            port_address(config, status, name, "sentinel"),
             Health.DOWN if is_down else report.health if report else Health.SERVING,
             source.applied_index if source else 0,
             names_itself=report is None and name in status.reports,

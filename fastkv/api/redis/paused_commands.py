@@ -21,13 +21,10 @@ FUNCTION_MAY_WRITE = b"-ERR Can not execute a script with write flag"
 
 def is_write(session: Session, command: Command, arguments: Sequence[bytes]) -> bool:
     """Return whether a command may write or publish now. After MULTI, that is left to EXEC."""
-    if session.queue is None:
+    if not session.queue.is_open:
         return _may_write(session, command, arguments)
-    return command.name == "exec" and any(
-        each.publish or (each.writes and _may_write(session, ENGINE_COMMANDS[words[0].lower()], words))
-        for each in session.queue
-        if (words := each.arguments or each.publish)
-    )
+    queued = session.queue.commands() if command.name == "exec" else ()
+    return any((each := ENGINE_COMMANDS.get(words[0].lower())) and _may_write(session, each, words) for words in queued)
 
 
 def _may_write(session: Session, command: Command, arguments: Sequence[bytes]) -> bool:
@@ -52,7 +49,7 @@ async def hold(session: Session, command: Command, arguments: Sequence[bytes]) -
         return None
     if command.name == "fcall":     # only the engine knows a function's flags
         request = CommandRequest(
-            [[b"fcall_ro", *arguments[1:]]], session.require_db(), session.protocol, tracking=session.tracking
+            [[b"fcall_ro", *arguments[1:]]], session.require_db(), session.state.protocol, tracking=session.tracking
         )
         if not (reply := await session.read(request)).payload.startswith(FUNCTION_MAY_WRITE):
             return reply

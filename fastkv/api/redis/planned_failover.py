@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Sequence
 
+from fastkv._core.redis.client_state import FastPath
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary, redirect_to_primary
 from fastkv.api.redis.session import ClientRegistry, Session
@@ -26,7 +27,8 @@ def redirect(session: Session, command: Command, arguments: Sequence[bytes]) -> 
 
     A client that followed MOVED after WATCH would send its EXEC to a node that watches nothing.
     """
-    if not session.watched and not session.queue and (keys := command.keys.find(arguments)):
+    is_watching = any(revision is not None for revision in session.watched.revisions.values())
+    if not is_watching and not session.queue.count and (keys := command.keys.find(arguments)):
         redirect_to_primary(session, keys[0])
 
 
@@ -38,7 +40,7 @@ async def redirect_clients(clients: ClientRegistry) -> None:
     log.info("redirecting Redis Cluster clients for up to %d s (server.redis_cluster_redirect_s)", limit_s)
     clients.is_redirecting, deadline = True, time.monotonic() + limit_s
     for session in clients.sessions.values():
-        session.connection.leave_fast_path()
+        session.state.fast_path = FastPath.OFF
     while time.monotonic() < deadline and (sessions := _movable_sessions(clients)):
         if other_primary(sessions[0]) is not None:
             for session in sessions:
@@ -51,4 +53,4 @@ def _movable_sessions(clients: ClientRegistry) -> list[Session]:
     """Return the cluster clients that use this node for keys, or none if there is no other node for them."""
     if sum(node.is_online for node in describe_shard(clients).nodes) < 2:
         return []
-    return [session for session in clients.sessions.values() if session.on_cluster_port and session.connection.used_db]
+    return [session for session in clients.sessions.values() if session.info.on_cluster_port and session.state.used_db]

@@ -7,9 +7,13 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from fastkv.api.redis.commands.scripts import CHANNEL, FLUSH_CHANNEL
-from fastkv.api.redis.session import SHARING_MIN_VERSION, ClientRegistry
+from fastkv.service.node_service import NodeService
 
+SHARING_MIN_VERSION = 6
+"""Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
+CHANNEL = b"\0scripts"
+"""The internal channel on which nodes share loaded scripts."""
+FLUSH_CHANNEL = b"\0script-flush"
 REQUEST_CHANNEL = b"\0script-request"
 """Carries a SHA-1."""
 RESPONSE_CHANNEL = b"\0script-response"
@@ -29,9 +33,9 @@ class _Fetch:
 class ScriptSharing:
     """Requests scripts from the peers, and answers their requests."""
 
-    def __init__(self, clients: ClientRegistry) -> None:
-        self._service = clients.service
-        self._scripts = scripts = clients.service.commands.scripts
+    def __init__(self, service: NodeService) -> None:
+        self._service = service
+        self._scripts = scripts = service.commands.scripts
         self._fetches: dict[bytes, _Fetch] = {}
         self._service.internal_channels[CHANNEL] = scripts.add
         self._service.internal_channels[REQUEST_CHANNEL] = self._on_request

@@ -12,8 +12,8 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
+from fastkv._core.redis.client_state import FastPath
 from fastkv._core.redis.commands.dump import set_dump_target
-from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.lua.interpreter import set_redis_version
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
@@ -23,14 +23,14 @@ from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis import discovery, master, planned_failover
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
-from fastkv.api.redis.dispatch import COMMANDS, TAKEN_BACK, dispatch, dispatch_immediately, observe
+from fastkv.api.redis.dispatch import COMMANDS, TAKEN_BACK, dispatch, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.messaging import pubsub
+from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import CommandError, encode
-from fastkv.api.redis.script_sharing import ScriptSharing
-from fastkv.api.redis.session import SUBSCRIPTION_COMMANDS, ClientRegistry, Session
+from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
@@ -59,7 +59,6 @@ ADMINISTRATIVE_COMMANDS = frozenset(b"acl client config latency slowlog".split()
 """Both are served beyond `limits.connections`. PING is not, so that health checks send clients to another node."""
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
-QUEUED_REPLY = encode(multi.QUEUED, 2)
 CANNOT_SERVE_REPLY = b"-NOTDONE this node cannot serve; try another node\r\n"
 TLS_REQUIRED_REPLY = b"-ERR this node requires TLS: connect with the cluster's CA certificate (--tls --cacert)\r\n"
 
@@ -92,11 +91,9 @@ class RedisServer:
         self._node = node
         self._delayed_s = 0.0
         self._service = service
-        self._clients = ClientRegistry(service, self._observe_all)
-        self._clients.backups = backups
+        self._clients = ClientRegistry(service, backups, self._observe_all)
         self._clients.service.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
-        self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
@@ -165,7 +162,7 @@ class RedisServer:
     def _finish_connections(self, *, on_cluster_port: bool) -> None:
         """Close each connection after the replies to its accepted commands."""
         for connection, session in list(self.connections.items()):
-            if session.on_cluster_port == on_cluster_port:
+            if session.info.on_cluster_port == on_cluster_port:
                 connection.finish()
 
     async def settle_pops(self) -> None:
@@ -192,15 +189,7 @@ class RedisServer:
             await listener.wait_closed()
 
     def _create_connection(self) -> RedisConnection:
-        limits = self._config.limits
-        return RedisConnection(
-            self._node.outbox,
-            self._node.commands.ingress,
-            self,
-            request_limit_bytes=limits.client_frame_bytes,
-            output_limit_bytes=limits.output_bytes,
-            pipeline_limit_bytes=limits.pipeline_bytes,
-        )
+        return RedisConnection(self._node.outbox, self._node.commands.ingress, self, self._config)
 
     # -- connection callbacks ----------------------------------------------------------------------------------------
 
@@ -209,12 +198,13 @@ class RedisServer:
         session = self.connections[connection] = self._clients.add_session(connection)
         self._clients.script_messages.start()
         connection.session = session
+        self._observe(connection, session)
         self.limit.add(connection, lambda: session.caller is not ANONYMOUS)
         if not self._ticking:
             self._tick()
-        if self._cluster_port_closed if session.on_cluster_port else self._closing:
+        if self._cluster_port_closed if session.info.on_cluster_port else self._closing:
             connection.abort()
-        elif session.on_sentinel_port and self._clients.masters.is_out_of_service:
+        elif session.info.on_sentinel_port and self._clients.masters.is_out_of_service:
             connection.abort()      # Lettuce tries the next sentinel only if it cannot connect
         elif self._config.tls.verify_clients and not session.certificate:
             self._reject(connection, NO_CERTIFICATE)
@@ -227,40 +217,29 @@ class RedisServer:
             connecting = True
             session.identify("", on_result)
             connecting = False
-            self._sync_session(connection, session)
+            self._prepare_next(session)
 
     def connection_lost(self, connection: RedisConnection) -> None:
         """Release the session of a closed connection."""
         self._clients.remove_session(self.connections.pop(connection))
         self.limit.remove(connection)
 
-    def command(self, connection: RedisConnection, arguments: list[bytes], status: int = Status.OK) -> bytes | None:
-        """Execute one command, or refuse it if `status` names a limit that it exceeds.
-
-        Return its reply if that is ready. Otherwise the next command waits for `finish_command`.
-        """
+    def command(self, connection: RedisConnection, arguments: list[bytes], status: int) -> None:
+        """Execute one command, or refuse it if `status` names a limit that it exceeds."""
         session, error = self.connections[connection], None
         if connection in self.limit.reserve and not self._admit(connection, arguments):
             self._clients.rejected_connections += 1
             self._reject(connection, MAX_CLIENTS_ERROR)
-            return None
+            return
         if status != Status.OK:
             error = over_limit(status, connection.oversized_bytes, session.service.config.limits.client_frame_bytes)
-        was_queueing = session.queue is not None
-        if error is None and (result := dispatch_immediately(session, arguments)) is not None:
-            code = result.code if isinstance(result, CommandError) else "OK"
-            self.requests.observe(OPS[arguments[0].lower()], code, None if result is multi.QUEUED else 0.0)
-            if not was_queueing:
-                self._sync_session(connection, session)
-            return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
-        session.command_bytes = TASK_BYTES + COMMAND_COPIES * strings_bytes(arguments)
+        session.command.memory_bytes = TASK_BYTES + COMMAND_COPIES * strings_bytes(arguments)
         if error is None and arguments[0].lower() in SUBSCRIPTION_COMMANDS:
             if connection not in self._next_changes:
                 self._spawn(self._change_subscriptions(connection))
             self._next_changes[connection] = arguments
         else:
             self._spawn(self._run_command(connection, arguments, error))
-        return None
 
     def hold_writes(self, connection: RedisConnection) -> None:
         """Continue with a stopped pipeline once CLIENT PAUSE allows it, because it does not pass `dispatch`."""
@@ -278,18 +257,6 @@ class RedisServer:
             connection.finish_command(b"")
 
         self._spawn(wait())
-
-    def continue_transaction(self, connection: RedisConnection, queued: list[list[bytes]], failed: bool) -> None:
-        """Take over the commands that the connection has queued since MULTI."""
-        session = connection.session
-        multi.open_transaction(session)
-        session.transaction_failed = failed
-        for arguments in queued:
-            try:
-                multi.queue(session, COMMANDS[arguments[0].lower()], arguments)
-            except CommandError as error:
-                multi.flag_transaction_error(session, arguments, error)
-        self._sync_session(connection, session)
 
     def should_delay_publish(self) -> bool:
         """Return whether a PUBLISH has to wait for a congested link."""
@@ -315,7 +282,7 @@ class RedisServer:
         """Update the session after the connection has rejected commands; see `multi.after_rejection`."""
         session = self.connections[connection]
         multi.after_rejection(session, name)
-        self._sync_session(connection, session)
+        self._prepare_next(session)
 
     def encode_error(self, status: int, text: bytes, *, may_retry: bool) -> bytes:
         """Encode the error reply for a cluster status."""
@@ -372,22 +339,21 @@ class RedisServer:
         began_s, code = time.perf_counter(), "OK"       # the loop's clock counts whole milliseconds
         try:
             result = await dispatch(session, arguments, refusal)
-            reply = encode(result, session.protocol)
+            reply = encode(result, session.state.protocol)
             if isinstance(result, CommandError):
                 code = result.code
-        except CommandError as error:
-            reply, code = encode(error, session.protocol), error.code
         except Exception:
             log.exception("internal error while executing a Redis command")
-            session.transaction_failed = session.queue is not None
-            reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
+            if session.queue.is_open:
+                session.queue.open(has_failed=True)
+            reply, code = encode(CommandError(INTERNAL_ERROR), session.state.protocol), "INTERNAL_ERROR"
         if result is not TAKEN_BACK:
             seconds = None if result is multi.QUEUED else time.perf_counter() - began_s
             self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, seconds)
-        self._sync_session(connection, session)
-        session.command_bytes = 0
+        self._prepare_next(session)
+        is_last, session.command = session.command.is_last, RunningCommand()
         session.release_if_closed()
-        connection.finish_command(reply, session.close_after_reply)
+        connection.finish_command(reply, is_last)
 
     def _on_report_changed(self) -> None:
         self._node.broadcast_status_soon()
@@ -415,21 +381,11 @@ class RedisServer:
             if connection.finished:     # TLS would keep its place for 30 s, until the client confirms the close
                 connection.abort()
 
-    def _sync_session(self, connection: RedisConnection, session: Session) -> None:
-        """Pass the session's caller, protocol and modes on to the compiled connection."""
-        anonymous = session.caller is ANONYMOUS
-        mode = (
-            Mode.FAST_PATH * (session.fast_path_allowed and connection not in self.limit.reserve)
-            | Mode.TRANSACTIONS * (not session.watched and not session.failed_watches)
-            | Mode.STALE_READS * session.stale
-            | Mode.KEEPS_POPS * self._config.server.redis_pop_recovery
-        )
-        connection.configure(
-            session.caller, session.protocol, session.address, mode=mode, unauthenticated=anonymous, db=session.db
-        )
-        connection.label = session.label
-        connection.set_tracking(*session.tracking)
-        self._observe(connection, session)
+    def _prepare_next(self, session: Session) -> None:
+        """Decide how the connection executes its next commands. A session command may have changed that."""
+        is_admitted = session.connection not in self.limit.reserve
+        session.state.fast_path = session.choose_fast_path() if is_admitted else FastPath.OFF
+        session.state.set_tracking(*session.tracking)
 
     def _observe(self, connection: RedisConnection, session: Session) -> None:
         connection.on_command = partial(observe, session) if self._clients.monitor.is_recording else None

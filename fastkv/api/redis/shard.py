@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from fastkv._core.redis.growth import DiskState
-from fastkv.api.redis.discovery import cluster_address, cluster_id, peer_address
+from fastkv.api.redis.discovery import cluster_id, peer_address, port_address
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import HostPort
 from fastkv.node import NodeStatus
@@ -65,7 +65,7 @@ def describe_shard(clients: ClientRegistry) -> Shard:
     status = topology.status
     online, nodes = _online_members(clients.service, status), {}
     for name, member in topology.nodes.items():
-        if (address := cluster_address(config, status, name)) is not None:
+        if (address := port_address(config, status, name, "redis_cluster")) is not None:
             port = peer_address(config, status, name).port
             nodes[name] = ShardNode(cluster_id(config, name), address, port, member.offset, name in online)
     if (own := nodes.get(status.node_id)) is not None:      # it stands for all nodes behind its load balancer

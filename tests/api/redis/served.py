@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing, contextmanager
@@ -65,7 +66,7 @@ class Served:
     def session(self, client: Client) -> Session:
         """Return the node's side of a connection."""
         sessions = self.server.connections.values()
-        return self.node.wait(until(lambda: next((each for each in sessions if each.peer == client.address), None)))
+        return self.node.wait(until(lambda: [each for each in sessions if each.info.peer == client.address]))[0]
 
     @contextmanager
     def _iterations_through(self, wrapper: Callable[[Callable[[], None]], object]) -> Iterator[None]:
@@ -129,3 +130,4 @@ def serving(directory: Path, version: int | None = None, **sections: Any) -> Ite
         if "auth" in sections:
             served.change_users(set="user", name="alice", roles=["admin"], password=CHEAP_HASH)
         yield served
+    shutil.rmtree(node.data_path)       # a node preallocates 25 MB

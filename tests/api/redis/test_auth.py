@@ -17,6 +17,7 @@ from fastkv.service import authentication
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.served import CHEAP_HASH, PASSWORD, Served
 from tests.framework.in_process import running_node
+from tests.marks import expect_mark
 from tests.server.users import known_users
 
 WRONG = "WRONGPASS invalid username-password pair or user is disabled."
@@ -51,7 +52,7 @@ def test_a_password_that_was_not_checked_is_not_wrong(conn: Client, monkeypatch:
 
 def test_hello_authenticates_too(served, conn):
     assert str(conn("hello", 3, "auth", "alice", "guess")) == WRONG
-    assert served.session(conn).protocol == 2
+    assert served.session(conn).state.protocol == 2
     assert conn("hello", 3, "auth", "alice", PASSWORD)[b"proto"] == 3
 
 
@@ -77,10 +78,11 @@ def test_permissions_cover_keys_and_channels_of_the_same_names(conn: Client) -> 
 def test_a_failed_subscription_leaves_no_watch(served):
     bob, watches = served.login("bob"), served.node.runtime.node.watches
     assert bob.replies("subscribe __keyspace@0__:web:a news") == ["NOPERM"]
-    with served.stalled():
-        served.submit(bob, "subscribe __keyspace@0__:web:a")
-        served.node.call(served.session(bob).connection.abort)
-    served.node.until(lambda: not served.server._tasks)
+    with expect_mark("closed while subscribing"):
+        with served.stalled():
+            served.submit(bob, "subscribe __keyspace@0__:web:a")
+            served.node.call(served.session(bob).connection.abort)
+        served.node.until(lambda: not served.server._tasks)
     assert len(watches) == 0
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv._core.redis.client_state import FastPath
 from fastkv.api.redis.replies import encode
 from tests.api.redis.client import OK, Client
 from tests.api.redis.served import Served
@@ -13,7 +14,7 @@ LONG = "client pause 600000"
 
 
 def held(served: Served, count: int) -> None:
-    served.node.until(lambda: sum(each._held is not None for each in served.server.connections.values()) == count)
+    served.node.until(lambda: sum(bool(each.command.held) for each in served.server.connections.values()) == count)
 
 
 def connect(served: Served, count: int) -> list[Client]:
@@ -46,7 +47,7 @@ def test_write_mode_holds_writes_and_serves_reads(served, commands, replies):
     assert reads == [None, b"OK", b"QUEUED", [0], 2]
     assert admin.replies("client unpause") == [b"OK"]
     assert writer.answers(len(replies)) == replies
-    assert all(session.fast_path_allowed for session in served.server.connections.values())
+    assert {served.session(each).state.fast_path for each in (admin, writer)} == {FastPath.TRANSACTIONS}
 
 
 def test_write_mode_serves_scripts_that_declare_no_writes(served):

@@ -28,7 +28,7 @@ def test_random_transactions_of_two_clients_are_answered_as_by_redis(served, tmp
         for _ in range(1000):
             number, command = rng.randrange(2), rng.choice(COMMANDS).format(rng.choice("abc")).encode().split()
             if command[0] == b"watch":      # only existing keys are watched alike; see docs/redis.md
-                redis(b"select", b"%d" % served.session(clients[number]).db, connection=2)
+                redis(b"select", b"%d" % served.session(clients[number]).state.db, connection=2)
                 if redis(b"exists", command[1], connection=2) == b":0\r\n":
                     continue
             sent.append((number, command))

@@ -19,6 +19,7 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name, validate_name
 from fastkv.api.redis.commands.tracking import redirect_of
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.net.peer_address import format_address
@@ -30,26 +31,25 @@ TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 def _format_client(session: Session) -> str:
     """Return a line of CLIENT LIST."""
     connection, io = session.connection, session.connection.io_state
-    queued, queued_bytes = (len(session.queue), session.queued_bytes) if session.queue else connection.queue_size
     fields = {
         "id": session.id,
         "addr": format_address(connection.get_extra_info("peername")),
         "laddr": format_address(connection.get_extra_info("sockname")),
         "fd": io["fd"],
-        "name": session.name.decode(),
-        "age": int(time.monotonic() - session.started_at),
-        "idle": int(time.monotonic() - max(session.started_at, min(connection.active_s + 1, time.monotonic()))),
+        "name": session.info.name.decode(),
+        "age": int(time.monotonic() - session.info.started_at),
+        "idle": int(time.monotonic() - max(session.info.started_at, min(connection.active_s + 1, time.monotonic()))),
         "flags": _flags(session),
-        "db": session.db,
-        "sub": len(session.channels),
-        "psub": len(session.patterns),
-        "ssub": len(session.shard_channels),
-        "multi": queued if session.is_queueing else -1,
-        "watch": len(session.watched),
+        "db": session.state.db,
+        "sub": len(session.subscriber.names[CHANNEL]),
+        "psub": len(session.subscriber.names[PATTERN]),
+        "ssub": len(session.subscriber.names[SHARD_CHANNEL]),
+        "multi": session.queue.count if session.queue.is_open else -1,
+        "watch": len(session.watched.revisions),
         "qbuf": io["qbuf"],
         "qbuf-free": io["qbuf-free"],
-        "argv-mem": blocked.memory_bytes if (blocked := session.connection.blocked) else session.command_bytes,
-        "multi-mem": queued_bytes,
+        "argv-mem": blocked.memory_bytes if (blocked := session.connection.blocked) else session.command.memory_bytes,
+        "multi-mem": len(session.queue),
         "rbs": io["rbs"],
         "rbp": io["rbs"],       # the buffer keeps the size of its peak
         "obl": io["obl"],
@@ -57,21 +57,21 @@ def _format_client(session: Session) -> str:
         "omem": connection.unread,
         "tot-mem": session.memory_bytes,
         "events": io["events"],
-        "cmd": (connection.last_command or b"NULL").decode(),
+        "cmd": (session.state.last_command or b"NULL").decode(),
         "user": escape_name(user_name(session).decode()),
         "redir": redirect_of(session),
-        "resp": session.protocol,
-        "lib-name": session.library.decode(),
-        "lib-ver": session.library_version.decode(),
+        "resp": session.state.protocol,
+        "lib-name": session.info.library.decode(),
+        "lib-ver": session.info.library_version.decode(),
     }
     return " ".join(f"{name}={value}" for name, value in fields.items())
 
 
 def _flags(session: Session) -> str:
     flags = {
-        "O": session in session.clients.monitor.viewers, "P": session.subscription_count, "x": session.is_queueing,
-        "b": session.is_waiting, "t": session.tracker,
-        "r": session.stale, "T": session.connection.no_touch,
+        "O": session.subscriber in session.clients.monitor.viewers, "P": session.subscriber.count,
+        "x": session.queue.is_open, "b": session.is_waiting, "t": session.tracker,
+        "r": session.state.stale, "T": session.state.no_touch,
     }  # fmt: skip
     return "".join(flag for flag, is_set in flags.items() if is_set) or "N"
 
@@ -162,12 +162,12 @@ async def client_id(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def get_name(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT GETNAME."""
-    return session.name or None
+    return session.info.name or None
 
 
 async def set_name(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT SETNAME name."""
-    session.name = validate_name(arguments[0], "Client names")
+    session.set_name(validate_name(arguments[0], "Client names"))
     return OK
 
 
@@ -175,9 +175,9 @@ async def set_info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT SETINFO LIB-NAME|LIB-VER value: record the client library."""
     what, value = arguments
     if what.lower() == b"lib-name":
-        session.library = validate_name(value, what.decode())
+        session.info.library = validate_name(value, what.decode())
     elif what.lower() == b"lib-ver":
-        session.library_version = validate_name(value, what.decode())
+        session.info.library_version = validate_name(value, what.decode())
     else:
         raise CommandError(f"ERR Unrecognized option '{printable(what)}'")
     return OK
@@ -215,7 +215,7 @@ def _of_type(kind: bytes) -> Callable[[Session], bool]:
     if kind.lower() not in TYPES:
         raise CommandError(f"ERR Unknown client type '{printable(kind)}'")
     if kind.lower() in (b"normal", b"pubsub"):
-        return lambda session: (session.subscription_count > 0) == (kind.lower() == b"pubsub")
+        return lambda session: (session.subscriber.count > 0) == (kind.lower() == b"pubsub")
     return lambda session: False
 
 
@@ -254,7 +254,7 @@ def _kill_local(sessions: list[Session], arguments: Sequence[bytes], session: Se
         if all(matches(each) for matches in filters) and not (skip_me and each is session):
             killed += 1
             if each is session:
-                each.close_after_reply = True
+                each.command.is_last = True
             else:
                 each.connection.close()
     return killed
@@ -296,7 +296,7 @@ def _with_id(client: int) -> Callable[[Session], bool]:
 def _with_age(age_s: int) -> Callable[[Session], bool]:
     if age_s <= 0:
         raise CommandError("ERR maxage should be greater than 0")
-    return lambda session: time.monotonic() - session.started_at >= age_s
+    return lambda session: time.monotonic() - session.info.started_at >= age_s
 
 
 def _of_user(name: bytes) -> Callable[[Session], bool]:
@@ -369,12 +369,12 @@ async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT REPLY ON|OFF|SKIP: turn replies on or off, or skip the next reply."""
     match arguments[0].lower():
         case b"on":
-            session.replies_off = False
+            session.state.replies_off = False
             return OK
         case b"off":
-            session.replies_off = True
-        case b"skip" if not session.replies_off:
-            session.skip_next_reply = True
+            session.state.replies_off = True
+        case b"skip" if not session.state.replies_off:
+            session.state.skip_next_reply = True
         case b"skip":
             pass
         case _:
@@ -390,7 +390,7 @@ async def no_evict(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def no_touch(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT NO-TOUCH ON|OFF: keep this client's reads, except TOUCH, from counting as uses for LRU eviction."""
-    session.connection.no_touch = _parse_switch(arguments[0])
+    session.state.no_touch = _parse_switch(arguments[0])
     return OK
 
 

@@ -50,7 +50,7 @@ def _own_id(session: Session) -> str:
 
 def other_primary(session: Session) -> ShardNode | None:
     """Return the primary if this connection is to see its node as a replica, and otherwise None."""
-    primary = describe_shard(session.clients).primary if session.on_cluster_port else None
+    primary = describe_shard(session.clients).primary if session.info.on_cluster_port else None
     return primary if primary is not None and primary.id != _own_id(session) else None
 
 
@@ -244,7 +244,7 @@ def _on_cluster_port(name: str, arity: int, handler: SessionHandler) -> Command:
     """Return a command that the other ports refuse, which is how clients detect a server without cluster mode."""
 
     async def run(session: Session, arguments: Sequence[bytes]) -> Reply:
-        if not session.on_cluster_port:
+        if not session.info.on_cluster_port:
             raise CommandError(DISABLED)
         return await handler(session, arguments)
 

@@ -48,7 +48,7 @@ def _values(session: Session) -> Mapping[str, object]:
         "bind": session.service.config.server.host,
         "busy-reply-threshold": limits.request_duration_ms,
         "client-query-buffer-limit": limits.pipeline_bytes,
-        "cluster-enabled": "yes" if session.on_cluster_port else "no",
+        "cluster-enabled": "yes" if session.info.on_cluster_port else "no",
         "daemonize": "no",
         "databases": limits.databases,
         "hll-sparse-max-bytes": 3000,
@@ -58,7 +58,7 @@ def _values(session: Session) -> Mapping[str, object]:
         "maxmemory-clients": MemoryBudget.of(limits.memory_bytes).client_bytes,
         "maxmemory-policy": policy,
         NOTIFICATIONS: "AKE",
-        "port": session.local_port,
+        "port": session.info.local_port,
         "proto-max-bulk-len": limits.value_bytes,
         "replica-read-only": "no",      # or StackExchange.Redis fails a write that MOVED sends to a former replica
         "save": "",
@@ -71,7 +71,7 @@ def _values(session: Session) -> Mapping[str, object]:
 async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG GET pattern …: return the matching settings."""
     check_lookups(arguments)
-    session.checked_read_only |= list(arguments) in ([b"replica-read-only"], [b"slave-read-only"])
+    session.info.checked_read_only |= list(arguments) in ([b"replica-read-only"], [b"slave-read-only"])
     shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
     wanted = {name for pattern in arguments for name in await matching(pattern.lower(), shown)}
     return {name: value for name, value in shown.items() if name in wanted}

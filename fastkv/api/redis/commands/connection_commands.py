@@ -75,7 +75,7 @@ async def auth(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     """HELLO [protocol [AUTH user password] [SETNAME name]]: select the protocol and describe the server."""
-    protocol = session.protocol
+    protocol = session.state.protocol
     if arguments:
         protocol = parse_int64(arguments[0], "ERR Protocol version is not an integer or out of range")
         if protocol not in (2, 3):
@@ -87,14 +87,14 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     if session.caller is ANONYMOUS:
         raise CommandError(HELLO_FIRST)
     if name is not None:
-        session.name = name
-    session.protocol = protocol
+        session.set_name(name)
+    session.state.protocol = protocol
     return {
         b"server": b"redis",
         b"version": session.service.config.server.redis_version.encode(),
         b"proto": protocol,
         b"id": session.id,
-        b"mode": session.server_mode.encode(),
+        b"mode": session.info.server_mode.encode(),
         b"role": b"replica" if other_primary(session) else b"master",
         b"modules": (),
     }
@@ -130,7 +130,7 @@ def validate_name(text: bytes, what: str) -> bytes:
 async def ping(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PING [message]."""
     reply, _ = session.run_local([b"ping", *arguments])
-    return [b"pong", *(arguments or [b""])] if session.subscriber_mode else reply
+    return [b"pong", *(arguments or [b""])] if session.subscriber.is_restricted else reply
 
 
 async def echo(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -140,7 +140,7 @@ async def echo(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def quit_connection(session: Session, arguments: Sequence[bytes]) -> Reply:
     """QUIT."""
-    session.close_after_reply = True
+    session.command.is_last = True
     return OK
 
 
@@ -153,14 +153,14 @@ async def reset(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def readonly(session: Session, arguments: Sequence[bytes]) -> Reply:
     """READONLY: serve reads from this node's local state, which may miss writes of other connections."""
-    if not session.on_cluster_port:     # cluster clients also send it to the primary, and expect no effect there
-        session.stale = True
+    if not session.info.on_cluster_port:     # cluster clients also send it to the primary, and expect no effect there
+        session.state.stale = True
     return OK
 
 
 async def readwrite(session: Session, arguments: Sequence[bytes]) -> Reply:
     """READWRITE: make reads linearizable, so that they see every acknowledged write."""
-    session.stale = False
+    session.state.stale = False
     return OK
 
 

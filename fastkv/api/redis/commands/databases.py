@@ -36,7 +36,7 @@ _NEEDS_RANGES = frozenset({Status.TRANSACTION_TOO_LARGE.name, Status.UNSUPPORTED
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SELECT index: use this database for later commands."""
-    session.select(session.run_local([b"select", *arguments])[1])
+    session.state.select(session.run_local([b"select", *arguments])[1])
     return OK
 
 
@@ -87,7 +87,7 @@ async def _flush_in_batches(session: Session, databases: Iterable[int]) -> None:
 
 async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) -> bool:
     """Delete the keys in these ranges. Return False, and delete none, if they are too many for one entry."""
-    session.connection.wrote = True
+    session.state.wrote = True
     kv, caller = session.service.kv, session.caller
     async with session.timeout(Status.OUTCOME_UNKNOWN):
         result: WriteResult | TxnResult | None

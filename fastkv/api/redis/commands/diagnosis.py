@@ -111,7 +111,7 @@ async def monitor(session: Session, arguments: Sequence[bytes]) -> Reply:
     _require_all_values(session)
     await session.clients.monitor.poll()
     if session.is_open:
-        session.clients.monitor.add_viewer(session)
+        session.clients.monitor.add_viewer(session.subscriber)
     return OK
 
 

@@ -33,14 +33,14 @@ def _server(session: Session) -> Fields:
     system = os.uname()
     return {
         "redis_version": session.service.config.server.redis_version,
-        "redis_mode": session.server_mode,
+        "redis_mode": session.info.server_mode,
         "fastkv_version": __version__,
         "fastkv_node": session.service.config.node_id,
         "os": f"{system.sysname} {system.release} {system.machine}",
         "arch_bits": 64,
         "process_id": os.getpid(),
         "run_id": session.clients.run_id,
-        "tcp_port": session.local_port,
+        "tcp_port": session.info.local_port,
         "server_time_usec": time.time_ns() // 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // 86400,
@@ -49,12 +49,12 @@ def _server(session: Session) -> Fields:
 
 def _clients(session: Session) -> Fields:
     sessions = session.clients.sessions.values()
-    watched = [len(each.watched) for each in sessions if each.watched]
+    watched = [len(each.watched.revisions) for each in sessions if each.watched.revisions]
     return {
         "connected_clients": len(sessions),
         "maxclients": session.service.config.limits.connections,
         "blocked_clients": sum(each.is_waiting for each in sessions),
-        "pubsub_clients": sum(1 for each in sessions if each.channels or each.patterns or each.shard_channels),
+        "pubsub_clients": sum(1 for each in sessions if each.subscriber.count),
         "watching_clients": len(watched),
         "total_watched_keys": sum(watched),
         "tracking_clients": len(session.clients.invalidations.trackers),
@@ -66,7 +66,7 @@ def _clients(session: Session) -> Fields:
 def memory_settings(session: Session) -> tuple[int, str]:
     """Return `maxmemory` and its policy: those of the selected database, with the cluster's quota if it has none."""
     quotas, unset = session.service.status().quotas, (0, POLICY_NAMES[0])
-    nbytes, policy = quotas.get(session.db, unset)
+    nbytes, policy = quotas.get(session.state.db, unset)
     return nbytes or quotas.get(CLUSTER, unset)[0], policy
 
 
@@ -77,7 +77,8 @@ def _memory(session: Session) -> Fields:
     with open("/proc/self/statm", "rb") as file:
         used = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     peak = max(used, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
-    counted = node.live_bytes.get(session.db, 0) if node.quotas.get(session.db, (0, ""))[0] else live if limit else used
+    db = session.state.db
+    counted = node.live_bytes.get(db, 0) if node.quotas.get(db, (0, ""))[0] else live if limit else used
     return {
         "used_memory": counted,
         "used_memory_human": _human(counted),
@@ -136,7 +137,7 @@ def counters(session: Session) -> dict[tuple[str, str], int]:
         "keyspace_hits": activity.hits,
         "keyspace_misses": activity.misses,
         "total_error_replies": sum(activity.errors.values()),
-        "client_output_buffer_limit_disconnections": clients.slow_subscribers,
+        "client_output_buffer_limit_disconnections": clients.channels.slow_subscribers,
         **{f"acl_access_denied_{name}": clients.denials.totals[reason] for reason, name in DENIAL_FIELDS.items()},
     }
     found = Counter({(name, ""): count for name, count in plain.items()})
@@ -207,7 +208,7 @@ def _cpu(session: Session) -> Fields:
 
 
 def _cluster(session: Session) -> Fields:
-    return {"cluster_enabled": int(session.on_cluster_port)}
+    return {"cluster_enabled": int(session.info.on_cluster_port)}
 
 
 def _space(session: Session) -> Fields:
@@ -256,7 +257,7 @@ async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     if b"default" in requested:
         requested |= {name.lower().encode() for name in SECTIONS.keys() - NOT_BY_DEFAULT}
     shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
-    if "Sentinel" in shown and not session.on_sentinel_port:
+    if "Sentinel" in shown and not session.info.on_sentinel_port:
         shown.remove("Sentinel")
     return "\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode()
 

@@ -1,6 +1,7 @@
 """MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-The connection sends a short transaction of data commands to the engine itself. It passes the others on to this module.
+The connection and the session fill one `MultiQueue`. The connection sends a short transaction of data commands to the
+engine itself, and leaves the EXEC of any other to this module.
 
 EXEC sends the queued commands to the engine as one request, with the watched keys and the revisions at which they were
 watched. Session commands, such as PUBLISH, run after the transaction has committed. SELECT runs in both places.
@@ -12,15 +13,14 @@ fail.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from functools import partial
+from typing import NamedTuple
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, MAX_KEY_BYTES, Status
-from fastkv._core.limits import Limit, refusal
+from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
-from fastkv.api.redis.command_table import Command, with_session
+from fastkv.api.redis.command_table import Command, find, with_session
 from fastkv.api.redis.commands import tracking
 from fastkv.api.redis.commands.cluster import redirect_to_primary
 from fastkv.api.redis.errors import without_retry
@@ -28,62 +28,46 @@ from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
-from fastkv.api.redis.session import DbKey, QueuedCommand, Session
+from fastkv.api.redis.session import Session
+from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.service.command_request import CommandRequest
-from fastkv.service.slices import pause
+from fastkv.service.slices import SMALL_STEPS, pause
 
 QUEUED = SimpleString("QUEUED")
-UNKNOWN_KEY = (0, b"")
-"""A placeholder in `Session.failed_watches` for keys that are not recorded. A WATCH of it can never succeed."""
+
+
+class Step(NamedTuple):
+    """How EXEC executes a queued command."""
+
+    command: Command
+    arguments: list[bytes]
+    in_engine: bool
+    on_session: bool
+    """Whether it runs after the transaction has committed."""
 
 
 async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
     """MULTI."""
-    if session.queue is not None:
+    if session.queue.is_open:
         raise CommandError("ERR MULTI calls can not be nested")
-    return open_transaction(session)
-
-
-def open_transaction(session: Session) -> Reply:
-    """Queue the following commands."""
-    session.queue = []
+    session.queue.open()
     return OK
 
 
 def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
-    """Queue a command between MULTI and EXEC."""
-    assert session.queue is not None, "called only after MULTI"
+    """Queue a command that the connection has not queued itself."""
     if command.permission:      # as in Redis, the whole transaction then fails
         session.require_permission(command.permission)
-    selects = command.name == "select"
     if command.in_engine:
         session.require_db()
-    _count_queued(session, arguments)
-    if not session.transaction_failed:
-        on_session = None if command.in_engine else partial(command.run, session, arguments)
-        for_engine = arguments if command.in_engine or selects else None
-        publish = arguments if command.publishes else None
-        changes_tracking = command.name in ("client|caching", "client|tracking")
-        session.queue.append(
-            QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish, changes_tracking)
-        )
-    if selects:
+    if problem := session.queue.exceeded_limit(sum(map(len, arguments)), len(arguments)):
+        raise CommandError(f"ERR {problem.decode()}")
+    if not session.queue.has_failed:
+        session.queue.append(arguments)
+    if command.name == "select":
         with suppress(CommandError):        # EXEC reports the error
-            session.queued_db = session.run_local(arguments)[1]
+            session.queue.db = session.run_local(arguments)[1]
     return QUEUED
-
-
-def _count_queued(session: Session, arguments: Sequence[bytes]) -> None:
-    """Count a queued command. Raise CommandError if the transaction becomes too large."""
-    session.queued_bytes += sum(map(len, arguments))
-    session.queued_overhead_bytes += limits.QUEUED_COMMAND_BYTES + limits.QUEUED_ARGUMENT_BYTES * len(arguments)
-    settings = session.service.config.limits
-    for limit, measured, maximum in (
-        (Limit.FRAME_SIZE, session.queued_bytes, settings.client_frame_bytes),
-        (Limit.REQUEST_MEMORY, session.queued_bytes + session.queued_overhead_bytes, settings.request_memory_bytes),
-    ):
-        if measured > maximum:
-            raise CommandError(f"ERR {refusal(limit, measured, maximum).decode()}")
 
 
 def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: CommandError) -> CommandError:
@@ -92,12 +76,12 @@ def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: 
     if name == b"exec":
         session.reset_transaction()
         return aborted(error)
-    if session.queue is not None:
-        session.transaction_failed = True
-        session.queue.clear()
+    if session.queue.is_open:
+        session.queue.open(has_failed=True)
         return without_retry(error)       # a client would retry on a new connection, outside the transaction
     if name == b"watch":
-        _record_failed_watch(session, [b""] if error.code == "FRAME_TOO_LARGE" else arguments[1:])
+        session.watched.add(session.state.db, arguments[1:])
+        session.watched.is_incomplete |= session.state.db_unknown or error.code == "FRAME_TOO_LARGE"
     return error
 
 
@@ -108,35 +92,19 @@ def after_rejection(session: Session, name: bytes) -> None:
     SELECT, a call with that name comes first.
     """
     if name == b"select":
-        session.db_unknown = True
+        session.state.db_unknown = True
     elif name in (b"exec", b"discard", b"reset"):
         session.reset_transaction()
     elif name == b"watch":
         session.reset_transaction()
-        session.failed_watches.add(UNKNOWN_KEY)
-    elif name == b"multi" or session.queue is not None:
-        session.queue, session.transaction_failed = [], True
-
-
-def _record_failed_watch(session: Session, keys: Sequence[bytes]) -> None:
-    if len(keys) > limits.MAX_WATCHED_KEYS or session.db_unknown:
-        keys = [b""]
-    new = {(session.db, key) if 0 < len(key) <= MAX_KEY_BYTES else UNKNOWN_KEY for key in keys} - session.failed_watches
-    nbytes = session.failed_watch_bytes + sum(len(key) for _, key in new)
-    if _exceeds_watch_limits(len(session.failed_watches) + len(new), nbytes):
-        session.failed_watches.add(UNKNOWN_KEY)
-    else:
-        session.failed_watches |= new
-        session.failed_watch_bytes = nbytes
-
-
-def _exceeds_watch_limits(count: int, nbytes: int) -> bool:
-    return count > limits.MAX_WATCHED_KEYS or nbytes > limits.MAX_WATCHED_BYTES
+        session.watched.is_incomplete = True
+    elif name == b"multi" or session.queue.is_open:
+        session.queue.open(has_failed=True)
 
 
 async def discard(session: Session, arguments: Sequence[bytes]) -> Reply:
     """DISCARD."""
-    if session.queue is None:
+    if not session.queue.is_open:
         raise CommandError("ERR DISCARD without MULTI")
     session.reset_transaction()
     return OK
@@ -144,102 +112,97 @@ async def discard(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     """WATCH key …: make EXEC fail if one of the keys changes before it."""
-    if session.queue is not None:
+    if session.queue.is_open:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
-    try:
-        # A cluster client that has lost its primary picks a node for each command, so EXEC could miss this WATCH.
-        redirect_to_primary(session, arguments[0])
-        db = session.require_db()
-        names = dict.fromkeys((db, key) for key in arguments)
-        new = [name for name in names if name not in session.watched]
-        nbytes = session.watched_bytes + sum(len(key) for _, key in new)
-        if _exceeds_watch_limits(len(session.watched) + len(new), nbytes):
-            raise CommandError(
-                f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
-                f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
-            )
-        reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db)))
-    except CommandError:
-        _record_failed_watch(session, arguments)
-        raise
-    repeated = session.failed_watches.intersection(names) - {UNKNOWN_KEY}
-    session.failed_watches -= repeated
-    session.failed_watch_bytes -= sum(len(key) for _, key in repeated)
-    session.watched |= dict.fromkeys(new, int(reply[1:]))
-    session.watched_bytes = nbytes
+    session.watched.is_incomplete |= session.state.db_unknown
+    db = session.require_db()
+    if not session.watched.add(db, arguments):
+        raise CommandError(
+            f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
+            f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
+        )
+    # A cluster client that has lost its primary picks a node for each command, so EXEC could miss this WATCH.
+    redirect_to_primary(session, arguments[0])
+    reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db)))
+    session.watched.confirm(db, arguments, int(reply[1:]))
     return OK
 
 
 async def unwatch(session: Session, arguments: Sequence[bytes]) -> Reply:
     """UNWATCH."""
-    session.unwatch()
+    session.watched = WatchedKeys()
     return OK
 
 
-async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """EXEC: return the replies of all queued commands, including errors, or nil if a watched key has changed."""
-    queue, watched = session.queue, session.watched
-    changes_db = session.queued_db not in (None, session.db)
-    transaction_failed = session.transaction_failed or bool(session.failed_watches)
-    if queue is None:
+async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
+    """Execute the queue. `table` has all commands."""
+    if not session.queue.is_open:
         raise CommandError("ERR EXEC without MULTI")
+    commands, watched = session.queue.commands(), session.watched
+    has_failed, changes_db = session.queue.has_failed, session.queue.db not in (-1, session.state.db)
     session.reset_transaction()
-    if transaction_failed:
+    if has_failed or watched.has_failed:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-    with tracking.changing(session) if any(each.changes_tracking for each in queue) else nullcontext():
-        return await _run(session, queue, watched, changes_db=changes_db)
+    steps, distinct = list[Step](), dict[str, Command]()
+    for arguments in commands:
+        command = find(table, arguments)
+        distinct[command.name], in_engine = command, command.in_engine
+        steps.append(Step(command, arguments, in_engine or command.name == "select", not in_engine))
+        if len(steps) % SMALL_STEPS == 0:
+            await pause()
+    with tracking.changing(session) if distinct.keys() & {"client|caching", "client|tracking"} else nullcontext():
+        return await _run(session, steps, distinct.values(), watched, changes_db=changes_db)
 
 
-async def _run(session: Session, queue: list[QueuedCommand], watched: dict[DbKey, int], *, changes_db: bool) -> Reply:
-    has_script = session.service.protocol_version >= EFFECTS_MIN_VERSION and any(each.is_script for each in queue)
+async def _run(
+    session: Session, steps: list[Step], distinct: Collection[Command], watched: WatchedKeys, *, changes_db: bool
+) -> Reply:
+    has_script = session.service.protocol_version >= EFFECTS_MIN_VERSION and any(each.may_publish for each in distinct)
     if has_script:
-        queue = [_publish_in_engine(session, queued) for queued in queue]
+        steps = [_publish_in_engine(session, step) for step in steps]
         await session.order_script()
-    has_session_commands = any(queued.on_session for queued in queue)
+    has_session_commands = any(step.on_session for step in steps)
     try:
         with session.shared_deadline():
             if has_session_commands:
                 await session.confirm_permissions()
-                if not has_script and any(queued.publish for queued in queue):
+                if not has_script and any(each.publishes for each in distinct):
                     await session.order_publish()
-            encoded = await _run_in_engine(session, queue, watched)
+            encoded = await _run_in_engine(session, steps, watched, writes=any(each.writes for each in distinct))
     except CommandError as error:
         if error.code == Status.PRECONDITION_FAILED.name:
             return NULL_ARRAY
-        session.db_unknown |= changes_db and error.code == Status.OUTCOME_UNKNOWN.name
+        session.state.db_unknown |= changes_db and error.code == Status.OUTCOME_UNKNOWN.name
         raise without_retry(error) from None      # EXEC cannot be sent again without its commands
     if not has_session_commands:
         return EncodedReply(b"".join([b"*%d\r\n" % len(encoded), *encoded]))
     each = iter(encoded)
-    replies: list[Reply] = [None if queued.arguments is None else EncodedReply(next(each, b"")) for queued in queue]
+    replies: list[Reply] = [EncodedReply(next(each, b"")) if step.in_engine else None for step in steps]
     budget = ReplyBudget(session.service.request_limits)
     with suppress(LimitExceeded):       # the engine has its own limit
         budget.spend(sum(map(len, encoded)))
-    session.in_exec = True
-    try:
-        await _run_on_session(queue, replies, budget)
-    finally:
-        session.in_exec = False
+    session.command.in_exec = True
+    await _run_on_session(session, steps, replies, budget)
     return replies
 
 
-def _publish_in_engine(session: Session, queued: QueuedCommand) -> QueuedCommand:
+def _publish_in_engine(session: Session, step: Step) -> Step:
     """Move a PUBLISH to the engine, unless the session must refuse it."""
-    if queued.publish is None or queued.publish[1] in session.service.internal_channels:
-        return queued
-    if queued.publish[0].lower() == b"spublish" and session.service.protocol_version < SHARD_CHANNEL_MIN_VERSION:
-        return queued       # an older leader does not know the command
-    return QueuedCommand(queued.publish, None, writes=True)
+    if not step.command.publishes or step.arguments[1] in session.service.internal_channels:
+        return step
+    if step.command.name == "spublish" and session.service.protocol_version < SHARD_CHANNEL_MIN_VERSION:
+        return step         # an older leader does not know the command
+    return step._replace(in_engine=True, on_session=False)
 
 
-async def _run_in_engine(session: Session, queue: Sequence[QueuedCommand], watched: dict[DbKey, int]) -> list[bytes]:
+async def _run_in_engine(session: Session, steps: Sequence[Step], watched: WatchedKeys, *, writes: bool) -> list[bytes]:
     """Execute the transaction, and return the encoded replies of the engine's commands."""
-    if not watched and all(queued.on_session for queued in queue):
+    if not watched and all(step.on_session for step in steps):
         return []
-    commands = [queued.arguments for queued in queue if queued.arguments is not None]
-    watches = [(db, key, revision) for (db, key), revision in watched.items()]
-    request = CommandRequest(commands, session.db, session.protocol, watches, tracking=session.tracking)
-    reply = await (session.write(request) if any(queued.writes for queued in queue) else session.read(request))
+    commands = [step.arguments for step in steps if step.in_engine]
+    watches = [(db, key, revision) for (db, key), revision in watched.revisions.items() if revision is not None]
+    request = CommandRequest(commands, session.state.db, session.state.protocol, watches, tracking=session.tracking)
+    reply = await (session.write(request) if writes else session.read(request))
     if reply.status != Status.OK:
         raise aborted(engine_error(reply))
     return decode_list(reply.payload)
@@ -251,14 +214,14 @@ def aborted(error: CommandError) -> CommandError:
     return CommandError(f"EXECABORT Transaction discarded because of: {reason}", error.code)
 
 
-async def _run_on_session(queue: Sequence[QueuedCommand], replies: list[Reply], budget: ReplyBudget) -> None:
+async def _run_on_session(session: Session, steps: Sequence[Step], replies: list[Reply], budget: ReplyBudget) -> None:
     """Run the session commands after the transaction has committed, and store their results in `replies`."""
     dropped = CommandError("ERR the command was executed, but its reply exceeds the size limit of the EXEC reply")
-    for index, queued in enumerate(queue):
-        if queued.on_session is None:
+    for index, step in enumerate(steps):
+        if not step.on_session:
             continue
         try:
-            replies[index] = await queued.on_session()
+            replies[index] = await step.command.run(session, step.arguments)
         except CommandError as error:
             replies[index] = without_retry(error).with_traceback(None)
         try:
@@ -268,10 +231,18 @@ async def _run_on_session(queue: Sequence[QueuedCommand], replies: list[Reply], 
         await pause()
 
 
-COMMANDS = (
-    Command("multi", 1, on_session=begin, queueable=False),
-    Command("exec", 1, on_session=execute, queueable=False),
-    Command("discard", 1, on_session=discard, queueable=False),
-    with_session("watch", watch)._replace(queueable=False, max_arguments=limits.MAX_WATCHED_KEYS),
-    Command("unwatch", 1, on_session=unwatch),
-)
+def build_commands(table: Mapping[bytes, Command]) -> list[Command]:
+    """Return the commands of this module. EXEC looks the queued ones up in `table`."""
+
+    async def run(session: Session, arguments: Sequence[bytes]) -> Reply:
+        """EXEC: return the replies of all queued commands, including errors, or nil if a watched key has changed."""
+        return await execute(session, table)
+
+    commands = (
+        Command("multi", 1, on_session=begin, queueable=False),
+        Command("exec", 1, on_session=run, queueable=False),
+        Command("discard", 1, on_session=discard, queueable=False),
+        with_session("watch", watch)._replace(queueable=False, max_arguments=limits.MAX_WATCHED_KEYS),
+        Command("unwatch", 1, on_session=unwatch),
+    )
+    return [command._replace(topic="transactions") for command in commands]

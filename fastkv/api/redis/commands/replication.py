@@ -32,25 +32,25 @@ class Replication(NamedTuple):
 def _describe(session: Session) -> Replication:
     topology = session.clients.masters.update()
     offset, master = topology.status.applied_index, topology.master
-    if session.on_cluster_port:
+    if session.info.on_cluster_port:
         if (primary := other_primary(session)) is not None:
             return Replication(offset, primary.address)
         nodes = describe_shard(session.clients).replicas
         return Replication(offset, None, [(node.address, node.applied_index) for node in nodes if node.is_online])
     if not session.service.config.server.sentinel_replicas:
         return Replication(offset)
-    if session.clients.masters.is_out_of_service and not session.stale:
+    if session.clients.masters.is_out_of_service and not session.state.stale:
         return Replication(offset, UNKNOWN_MASTER)
     if master is not None and master.node_id == topology.status.node_id:
         return Replication(offset, None, [(node.address, node.offset) for node in topology.replicas if node.is_up])
-    if master is None or (session.needs_master and not topology.status.disk_exhausted):
+    if master is None or (session.info.needs_master and not topology.status.disk_exhausted):
         return Replication(offset)
     return Replication(offset, master.address)
 
 
 async def role(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ROLE: report whether this node is the master or a replica. Both accept writes."""
-    if session.on_sentinel_port:
+    if session.info.on_sentinel_port:
         return [b"sentinel", [session.service.config.cluster.name.encode()]]
     offset, master, replicas = _describe(session)
     if master is None:
@@ -73,7 +73,7 @@ def replication_info(session: Session) -> dict[str, object]:
             "slave_repl_offset": offset,
             "slave_read_only": 0,
         }
-        if is_up and not session.on_cluster_port:
+        if is_up and not session.info.on_cluster_port:
             fields["write_role"] = "master"     # GLIDE and load balancers search the reply for `role:master`
     fields["connected_slaves"] = len(replicas)
     for number, ((host, port), at) in enumerate(replicas):

@@ -13,12 +13,9 @@ from fastkv._core.redis.errors import Abort, ReplyError
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
+from fastkv.api.redis.script_sharing import CHANNEL, FLUSH_CHANNEL
 from fastkv.api.redis.session import Session
 from fastkv.wire.peer_requests import DeliverMessages
-
-CHANNEL = b"\0scripts"
-"""The internal channel on which nodes share loaded scripts."""
-FLUSH_CHANNEL = b"\0script-flush"
 
 
 async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -33,8 +30,7 @@ async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SCRIPT EXISTS sha1 …: return 1 for each script that is cached, otherwise 0."""
-    if session.clients.fetch_scripts is not None:
-        await session.clients.fetch_scripts(arguments)
+    await session.clients.scripts.fetch(arguments)
     scripts = session.service.commands.scripts
     return [int(scripts.source(name) is not None) for name in arguments]
 

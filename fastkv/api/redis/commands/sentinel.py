@@ -36,8 +36,8 @@ async def _wait_until(session: Session, is_done: Callable[[Topology], bool], tim
 
 
 async def _settled_topology(session: Session) -> Topology:
-    session.used_sentinel = True
-    may_wait = not session.in_exec and not session.clients.masters.is_out_of_service
+    session.info.used_sentinel = True
+    may_wait = not session.command.in_exec and not session.clients.masters.is_out_of_service
     return await _wait_until(session, lambda topology: topology.is_settled, ELECTION_WAIT_S if may_wait else 0)
 
 
@@ -110,7 +110,7 @@ async def sentinels(session: Session, arguments: Sequence[bytes]) -> Reply:
     _check_name(session, arguments[0])
     topology, described = session.clients.masters.update(), []
     for node in topology.nodes.values():
-        listed = node.sentinel_address if session.on_sentinel_port else node.address
+        listed = node.sentinel_address if session.info.on_sentinel_port else node.address
         if listed is not None and node.node_id != topology.status.node_id:
             # If a node that is cut off called the others down, Redisson would forget them and query only that node.
             is_up = node.health != Health.DOWN or not topology.is_current
@@ -165,7 +165,7 @@ async def fail_over(session: Session, arguments: Sequence[bytes]) -> Reply:
     def has_switched(current: Topology) -> bool:
         return current.master is not None and current.master.epoch != old.epoch
 
-    log.info("the client at %s requests a master other than %s", session.peer, old.node_id)
+    log.info("the client at %s requests a master other than %s", session.info.peer, old.node_id)
     tracker.rejected_epoch = old.epoch
     try:
         topology = await _wait_until(session, has_switched, FAILOVER_WAIT_S)

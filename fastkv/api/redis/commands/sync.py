@@ -52,12 +52,12 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR syntax error")
     for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
         if option == b"rdb-only":
-            session.sync_options[option] = "1" if value == b"1" else ""
+            session.info.sync_options[option] = "1" if value == b"1" else ""
         elif option == b"capa":
-            session.sync_options |= CAPABILITIES.get(value.lower(), {})
+            session.info.sync_options |= CAPABILITIES.get(value.lower(), {})
         elif option == TARGET:
             try:
-                session.sync_options[option] = normalize_target(printable(value))
+                session.info.sync_options[option] = normalize_target(printable(value))
             except ValueError as error:
                 raise CommandError(f"ERR the target '{printable(value)}' {error}") from None
         elif option in (b"listening-port", b"ip-address"):
@@ -74,15 +74,15 @@ async def psync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SYNC: send a consistent RDB file of all databases, and close the connection."""
-    is_cluster_backup = session.on_cluster_port and not session.sync_options
-    if not is_cluster_backup and not (session.sync_options.get(b"rdb-only") and session.sync_options.get(b"eof")):
+    is_cluster_backup = session.info.on_cluster_port and not session.info.sync_options
+    if not is_cluster_backup and not all(map(session.info.sync_options.get, (b"rdb-only", b"eof"))):
         raise CommandError(NO_REPLICAS)
-    if session.subscription_count:
+    if session.subscriber.count:
         raise CommandError("ERR SYNC is not allowed on a connection with subscriptions; unsubscribe first")
     backups = session.clients.backups
     assert backups is not None, "every server has backups"
     with await _open_transfer(session, backups) as source:
-        session.close_after_reply = True
+        session.command.is_last = True
         await _relay(session, backups, source)
     return NO_REPLY
 
@@ -90,7 +90,7 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
 def _encoder(session: Session) -> Encoder:
     time_ms, wall_ms = session.service.time_ms, time.time_ns() // 1_000_000
     mark = secrets.token_hex(MARK_BYTES // 2).encode()
-    target = parse_target(session.sync_options.get(TARGET, session.service.config.server.redis_rdb_target))
+    target = parse_target(session.info.sync_options.get(TARGET, session.service.config.server.redis_rdb_target))
 
     def encode(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object]) -> None:
         if target is not None and not target.has_field_ttls and has_field_ttls(checkpoint):

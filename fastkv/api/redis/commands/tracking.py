@@ -21,7 +21,7 @@ OVERLAP = "ERR Prefix '{}' overlaps with {} prefix '{}'. Prefixes for a single c
 
 def after_command(session: Session, name: bytes) -> None:
     """End the effect of CLIENT CACHING after the next command or transaction."""
-    if (tracker := session.tracker) is not None and session.queue is None and name.lower() != b"client":
+    if (tracker := session.tracker) is not None and not session.queue.is_open and name.lower() != b"client":
         tracker.makes_exception = False
 
 

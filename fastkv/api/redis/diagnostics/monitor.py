@@ -6,11 +6,10 @@ import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Protocol
 
+from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import Caller
 
 PERMISSION = "log"
 POLL_S = 0.05
@@ -20,15 +19,6 @@ MAX_BUFFER_BYTES = 512 << 10
 ESCAPES = {byte: f"\\x{byte:02x}" for byte in range(256) if not 32 <= byte < 127} | {
     ord(char): f"\\{letter}" for char, letter in zip('\\"\n\r\t\a\b', '\\"nrtab', strict=True)
 }
-
-
-class Viewer(Protocol):
-    """A session that has sent MONITOR."""
-
-    caller: Caller
-
-    def push_message(self, message: bytes) -> None: ...
-    def drop_subscriber(self, reason: str) -> None: ...
 
 
 @dataclass(slots=True)
@@ -46,7 +36,7 @@ class Monitor:
 
     def __init__(self, service: NodeService, on_switched: Callable[[], None]) -> None:
         self._service, self._on_switched = service, on_switched
-        self.viewers: set[Viewer] = set()
+        self.viewers: set[Subscriber] = set()
         self._buffers: dict[str, _Buffer] = {}
         self._poller: asyncio.Task[None] | None = None
         service.diagnostics.sources["monitor"] = self._take
@@ -92,12 +82,13 @@ class Monitor:
         lines = sorted((line for each in results.values() for line in each["lines"]), key=lambda line: line[:17])
         output = "".join(f"+{line}\r\n" for line in lines).encode()
         for viewer in list(self.viewers):
-            if not viewer.caller.has_permission(PERMISSION) or not viewer.caller.may_read_everything:
-                viewer.drop_subscriber("it has lost the permissions for MONITOR")
+            caller = viewer.connection.caller
+            if not caller.has_permission(PERMISSION) or not caller.may_read_everything:
+                viewer.drop("it has lost the permissions for MONITOR")
             elif output:
-                viewer.push_message(output)
+                viewer.push(output)
 
-    def add_viewer(self, viewer: Viewer) -> None:
+    def add_viewer(self, viewer: Subscriber) -> None:
         """Send a session the results of later polls."""
         self.viewers.add(viewer)
         if self._poller is None or self._poller.done():

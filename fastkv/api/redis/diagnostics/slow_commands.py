@@ -22,7 +22,7 @@ def redact(arguments: list[bytes]) -> list[bytes]:
 
 
 def log_slow_command(service: NodeService, label: bytes, db: int, words: list[bytes], took_us: int) -> None:
-    """Record an abbreviated command. `label` is `Session.label`, and may be empty."""
+    """Record an abbreviated command. `label` is `ClientState.label`, and may be empty."""
     details: dict[str, object] = {"db": db}
     if words[0].lower() in (b"evalsha", b"evalsha_ro") and (source := service.commands.scripts.source(words[1])):
         details["script"] = escape_bytes(b" ".join(source[: 4 * SLOW_ARGUMENT_BYTES].split())[:SLOW_ARGUMENT_BYTES])

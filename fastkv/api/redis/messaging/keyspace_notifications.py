@@ -21,7 +21,7 @@ from fastkv._core.state.changes.key_events import EVENT_NAMES
 from fastkv.api.memory_costs import watch_bytes
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matches
-from fastkv.api.redis.replies import CommandError, Push, encode
+from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.session import Session
 from fastkv.service.results import Events, Failure
 from fastkv.wire.requests import Watch
@@ -84,18 +84,18 @@ class KeyspaceSubscription:
             if not started.done():
                 started.set_result(result)
             elif isinstance(result, Failure):
-                session.drop_subscriber(f"its keyspace notifications ended with {Status(result.status).name}")
+                session.subscriber.drop(f"its keyspace notifications ended with {Status(result.status).name}")
             elif self._active:
                 try:
                     self._notify(result)
                 except CommandError as error:
-                    session.drop_subscriber(str(error))
+                    session.subscriber.drop(str(error))
 
-        # Report nothing as unread: `push_message` applies the limit for subscribers, which is higher than a watch's.
+        # Report nothing as unread: `Subscriber.push` applies the limit for subscribers, which is higher than a watch's.
         self._cancels.append(session.service.kv.watch(session.caller, request, notify, lambda: 0))
         nbytes = watch_bytes(request.start, request.end)
         self._memory_bytes += nbytes
-        session.notification_bytes += nbytes
+        session.subscriber.notification_bytes += nbytes
         return started
 
     def activate(self) -> Callable[[], None]:
@@ -107,15 +107,14 @@ class KeyspaceSubscription:
         """Cancel the watches."""
         for cancel in self._cancels:
             cancel()
-        self._session.notification_bytes -= self._memory_bytes
+        self._session.subscriber.notification_bytes -= self._memory_bytes
         self._cancels, self._memory_bytes = [], 0
 
     def _notify(self, events: Events) -> None:
         for channel, message in _messages(events):
             if self._matches(channel):
-                fields = (channel, message)
-                push = Push((b"pmessage", self._name, *fields) if self._by_pattern else (b"message", *fields))
-                self._session.push_message(encode(push, self._session.protocol))
+                head = (b"pmessage", self._name) if self._by_pattern else (b"message",)
+                self._session.subscriber.send(*head, channel, message)
 
 
 def _messages(events: Events) -> Iterator[tuple[bytes, bytes]]:

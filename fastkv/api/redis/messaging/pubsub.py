@@ -17,8 +17,9 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
+from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.dispatcher import MessageRoute
+from fastkv._core.redis.client_state import MessageRoute
 from fastkv._core.redis.glob import literal_prefix
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
@@ -84,20 +85,20 @@ async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _publish(session: Session, channel: bytes, message: bytes, *, sharded: bool) -> int:
-    if not session.in_exec:     # EXEC confirms once for all its commands
+    if not session.command.in_exec:     # EXEC confirms once for all its commands
         with session.shared_deadline():
             await session.order_publish()
             await session.confirm_permissions()
             if session.service.should_delay_publish():      # last, because one read round releases many publishers
                 await _wait_for_links(session)
-    session.connection.route = MessageRoute.BY_LINKS
+    session.state.route = MessageRoute.BY_LINKS
     return send(session, channel, message, sharded)
 
 
 def send(session: Session, channel: bytes, message: bytes, sharded: bool = False) -> int:
     """Send a message whose turn has come, and return the number of receivers. Raise CommandError if it is denied."""
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
-    session.service.publish(channel, message, session.publish_after, sharded=sharded)
+    session.service.publish(channel, message, session.state.publish_after, sharded=sharded)
     local = session.clients.channels.deliver_local(channel, message, sharded)
     return local + session.clients.counts.remote_receiver_count(channel, sharded)
 
@@ -119,7 +120,8 @@ async def ssubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _confirmation(session: Session, word: bytes, name: bytes | None, kind: SubscriptionKind) -> Push:
     """Return the confirmation of a change. As in Redis, shard channels are counted apart from the others."""
-    count = len(session.shard_channels) if kind == SHARD_CHANNEL else len(session.channels) + len(session.patterns)
+    names = session.subscriber.names
+    count = len(names[kind]) if kind == SHARD_CHANNEL else len(names[CHANNEL]) + len(names[PATTERN])
     return Push((PREFIXES[kind] + word, name, count))
 
 
@@ -143,19 +145,20 @@ async def _prepare(
             elif kind == SHARD_CHANNEL or name != tracker.CHANNEL:
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if not session.is_open:
+            mark("closed while subscribing")
             raise CommandError("ERR the connection was closed while subscribing")
         undo.pop_all()
     return prepared
 
 
 def _is_for_events(session: Session, name: bytes, kind: SubscriptionKind) -> bool:
-    return (kind != SHARD_CHANNEL and name in EVENT_NAMES) or session.selects_all_events(name, kind)
+    return (kind != SHARD_CHANNEL and name in EVENT_NAMES) or session.subscriber.selects_all_events(name, kind)
 
 
 async def _subscribe(session: Session, names: Sequence[bytes], kind: SubscriptionKind) -> Reply:
-    subscribed = session.subscriptions[kind]
+    subscribed = session.subscriber.names[kind]
     new = [name for name in dict.fromkeys(names) if name not in subscribed]
-    session.check_subscription_limit(new, by_pattern=kind == PATTERN)
+    session.subscriber.check_limit(new, by_pattern=kind == PATTERN)
     # Sentinel's events need no permission, and matter most while there is no leader.
     if new := [name for name in new if not _is_for_events(session, name, kind)]:
         await session.clients.script_messages.skip_old()
@@ -165,7 +168,7 @@ async def _subscribe(session: Session, names: Sequence[bytes], kind: Subscriptio
         for name in names:
             if name not in subscribed:
                 subscription = prepared.pop(name, None)
-                session.subscribe(name, kind, subscription.activate() if subscription else None)
+                session.subscriber.subscribe(name, kind, subscription.activate() if subscription else None)
             yield _confirmation(session, b"subscribe", name, kind)
 
     try:
@@ -184,11 +187,11 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
         return ReplySequence(changes)
     held: list[Reply] = []
     while session.is_open and (chunk := ReplySequence(islice(changes, SMALL_STEPS))):
-        if session.in_exec:
-            held.append(EncodedReply(encode(chunk, session.protocol)))
+        if session.command.in_exec:
+            held.append(EncodedReply(encode(chunk, session.state.protocol)))
         else:
-            shared = await session.share_subscriptions(chunk, ends_command=False)
-            session.connection.push(encode(shared, session.protocol))
+            shared = await session.subscriber.confirm(session.clients.counts.share(), chunk, ends_command=False)
+            session.connection.push(encode(shared, session.state.protocol))
         await pause()
     return ReplySequence(held) if held else NO_REPLY
 
@@ -209,11 +212,11 @@ async def sunsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _unsubscribe(session: Session, given: Sequence[bytes], kind: SubscriptionKind) -> Reply:
-    names = given or list(session.subscriptions[kind])
+    names = given or list(session.subscriber.names[kind])
 
     def unsubscribe_each() -> Iterator[Reply]:
         for name in names:
-            session.unsubscribe(name, kind)
+            session.subscriber.unsubscribe(name, kind)
             yield _confirmation(session, b"unsubscribe", name, kind)
         if not names:
             yield _confirmation(session, b"unsubscribe", None, kind)

@@ -11,12 +11,12 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.glob import match_within
-from fastkv._core.redis.redis_connection import fan_out
+from fastkv._core.redis.redis_connection import RedisConnection, fan_out
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.replies import Push, encode
-from fastkv.service.principal import Caller
 from fastkv.service.slices import SMALL_STEPS, run_in_slices
 from fastkv.wire.peer_requests import SubscriptionKind
 
@@ -32,28 +32,23 @@ FRAMING_BYTES = 128
 class Subscriber(Protocol):
     """A connection with subscriptions."""
 
-    protocol: int
-    caller: Caller
+    connection: RedisConnection
 
-    @property
-    def connection(self) -> object:
-        """Its connection, which takes most messages directly."""
-
-    def push_message(self, message: bytes) -> None:
+    def push(self, message: bytes) -> None:
         """Send a message that is already encoded in the subscriber's protocol."""
 
-    def drop_subscriber(self, reason: str) -> None:
+    def drop(self, reason: str) -> None:
         """Close the connection, because it will miss messages."""
 
 
-Subscribers = dict[Subscriber, object]
+Subscribers = dict[Subscriber, RedisConnection]
 
 
 class PubSubRegistry:
     """The channels and patterns that have subscribers on this node."""
 
     def __init__(self, unread_limit_bytes: int = JOINED_BYTES) -> None:
-        self._unread_limit_bytes = unread_limit_bytes
+        self.unread_limit_bytes, self.slow_subscribers = unread_limit_bytes, 0
         self.on_change: Callable[[bytes, SubscriptionKind], None] = lambda name, kind: None
         """Called when the number of subscribers of a channel or a pattern has changed."""
         self._by_kind: dict[SubscriptionKind, dict[bytes, Subscribers]] = {kind: {} for kind in SubscriptionKind}
@@ -70,6 +65,7 @@ class PubSubRegistry:
     def unsubscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Remove a subscription, after sending the messages that were published before."""
         if subscriber in self._waiting:
+            mark("unsubscribed with waiting messages")
             self._send_waiting(subscriber)
         by_name = self._by_kind[kind]
         del by_name[name][subscriber]
@@ -92,7 +88,7 @@ class PubSubRegistry:
             elif is_match is None:
                 reason = f"its pattern needs more than {steps:,} steps for a channel name of {len(channel):,} bytes"
                 for subscriber in list(subscribers):
-                    subscriber.drop_subscriber(reason)
+                    subscriber.drop(reason)
         return count
 
     def _deliver(self, subscribers: Subscribers, channel: bytes, fields: tuple[bytes, ...]) -> int:
@@ -100,20 +96,20 @@ class PubSubRegistry:
             return 0
         if self._waiting or len(subscribers) * (sum(map(len, fields)) + FRAMING_BYTES) > MAX_DIRECT_BYTES:
             return self._deliver_slowly(list(subscribers), channel, Push(fields))
-        rest = fan_out(subscribers, fields, self._unread_limit_bytes)
+        rest = fan_out(subscribers, fields, self.unread_limit_bytes)
         return len(subscribers) - len(rest) + (self._deliver_slowly(rest, channel, Push(fields)) if rest else 0)
 
     def _deliver_slowly(self, subscribers: list[Subscriber], channel: bytes, message: Push) -> int:
         encoded: dict[int, bytes] = {}
         allowed = [subscriber for subscriber in subscribers if _may_receive(subscriber, channel)]
         for subscriber in allowed:
-            protocol = subscriber.protocol
+            protocol = subscriber.connection.state.protocol
             if protocol not in encoded:
                 encoded[protocol] = encode(message, protocol)
             if len(allowed) > SMALL_STEPS or subscriber in self._waiting:
                 self._waiting.setdefault(subscriber, []).append(encoded[protocol])
             else:
-                subscriber.push_message(encoded[protocol])
+                subscriber.push(encoded[protocol])
         self._schedule()
         return len(allowed)
 
@@ -133,7 +129,7 @@ class PubSubRegistry:
     def _send_waiting(self, subscriber: Subscriber) -> None:
         messages = self._waiting.pop(subscriber)
         for message in messages if sum(map(len, messages)) > JOINED_BYTES else [b"".join(messages)]:
-            subscriber.push_message(message)
+            subscriber.push(message)
 
     def receiver_count(self, channel: bytes, sharded: bool = False) -> int:
         """Return the number of subscriptions on this node that would receive a message."""
@@ -159,5 +155,5 @@ class PubSubRegistry:
 
 def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:
     """Return whether the subscriber may read the channel. Permissions may have changed since it subscribed."""
-    grants = subscriber.caller.grants
+    grants = subscriber.connection.caller.grants
     return grants is None or grants.covers_channels(KeyAccess.READS, channel, channel + b"\0")

@@ -9,11 +9,14 @@ from __future__ import annotations
 import secrets
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Protocol
+from typing import Protocol
 
 from fastkv._core.operations import KeyAccess
+from fastkv._core.redis.client_state import ClientState
+from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv._core.redis.requests import ClientFlag
 from fastkv.api.memory_costs import strings_bytes
+from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.principal import Caller
 
@@ -38,16 +41,14 @@ class Client(Protocol):
     """A session."""
 
     id: int
-    protocol: int
-    caller: Caller
+    connection: RedisConnection
+    state: ClientState
+    subscriber: Subscriber
 
     @property
-    def connection(self) -> Any: ...
+    def caller(self) -> Caller: ...
     @property
     def is_open(self) -> bool: ...
-    @property
-    def subscriber_mode(self) -> bool: ...
-    def push_message(self, message: bytes) -> None: ...
 
 
 @dataclass(eq=False, slots=True)
@@ -133,12 +134,12 @@ class Tracker:
         if receiver is not self.client:
             self.client.connection.push(b"")        # its replies go first
         if not receiver.is_open:
-            if self.client.protocol == 3:
-                self.client.push_message(encode(Push((b"tracking-redir-broken", receiver.id)), 3))
-        elif receiver.protocol == 3 or (receiver.subscriber_mode and self.redirect is not None):
-            head = (b"invalidate",) if receiver.protocol == 3 else (b"message", CHANNEL)
-            messages = [encode(Push((*head, names)), receiver.protocol) for names in self._group(keys)]
-            receiver.push_message(b"".join(messages))
+            if self.client.state.protocol == 3:
+                self.client.subscriber.send(b"tracking-redir-broken", receiver.id)
+        elif receiver.state.protocol == 3 or (receiver.subscriber.is_restricted and self.redirect is not None):
+            head = (b"invalidate",) if receiver.state.protocol == 3 else (b"message", CHANNEL)
+            messages = [encode(Push((*head, names)), receiver.state.protocol) for names in self._group(keys)]
+            receiver.subscriber.push(b"".join(messages))
 
     def _group(self, keys: list[bytes | None]) -> list[list[bytes] | None]:
         """Split keys into messages as Redis does: one for each prefix, or else for each key."""

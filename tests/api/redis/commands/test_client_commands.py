@@ -60,7 +60,7 @@ def test_reset_ends_readonly_and_no_touch(conn):
 
 def test_maxage_kills_only_older_connections(served, conn):
     old, young = served.connect(), served.connect()
-    served.session(old).started_at -= 1000
+    served.session(old).info.started_at -= 1000
     assert conn("client kill maxage 1000 type pubsub") == 0
     assert conn("client kill maxage 1000") == 1
     assert (old.ended(), young("ping")) == (True, b"PONG")
@@ -74,6 +74,7 @@ def test_a_kill_that_an_older_node_refuses_is_uncertain(served, conn, monkeypatc
     assert str(conn("client kill maxage 1")).startswith("UNCERTAIN only some nodes have executed the command; old ")
 
 
+LONG_TICKS = {"heartbeat_timeout_ms": 500, "election_timeout_ms": 1500}
 INSPECTIONS = ["exists k", "type k", "ttl k", "pexpiretime k", "object encoding k", "memory usage k", "watch k"]
 READS = ["get k", "eval redis.call('get','k') 0", "watch other", "multi", "get k", "exec"]
 
@@ -89,7 +90,7 @@ READS = ["get k", "eval redis.call('get','k') 0", "watch other", "multi", "get k
     ],
 )
 def test_only_a_use_of_a_key_resets_its_idle_time(serve, commands, is_use):
-    served = serve()
+    served = serve(raft=LONG_TICKS)
     client = served.connect("set k v")
 
     def idle_minutes_after(minutes):
@@ -106,7 +107,7 @@ def test_only_a_use_of_a_key_resets_its_idle_time(serve, commands, is_use):
 
 def test_old_idle_times_are_kept_with_bounded_memory(serve, monkeypatch):
     monkeypatch.setattr(recent_reads, "MAX_SAMPLES", 100)
-    served = serve()
+    served = serve(raft=LONG_TICKS)
     conn = served.connect("config set maxmemory-policy allkeys-lru")
     for number in range(120):
         conn("set", number, "v")

@@ -89,3 +89,25 @@ def test_exec_aborts_if_the_history_is_insufficient(served, conn):
     served.node.call(lambda: history.trim(0, history.now + 1))
     assert history.compacted == served.machine.revision
     assert conn.replies("MULTI", "SET done 1", "EXEC")[-1] is None
+
+
+@pytest.mark.parametrize(
+    ("before", "first"),
+    [([], "CLIENT ID"), ([], "SELECT 0"), ([], ("SET", "long", bytes(300_000))), (["WATCH k"], "PING"),
+     (["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES"], "PING")],
+)  # fmt: skip
+def test_the_connection_keeps_queueing_if_exec_needs_the_session(served, conn, before, first):
+    conn.replies(*before, "MULTI", "INCR n", first)
+    by_session = served.server.requests.totals.total()
+    assert conn.replies(*["INCR m"] * 600) == [b"QUEUED"] * 600
+    assert served.server.requests.totals.total() == by_session
+    assert b" multi=602 " in served.connect()("CLIENT LIST")
+    one, _, *counted = conn("EXEC")
+    assert (one, counted) == (1, list(range(1, 601)))
+
+
+def test_exec_fails_until_each_failed_watch_is_repeated(served, conn):
+    for repeated, reply in ("WATCH a", "EXECABORT"), ("WATCH b a", []):
+        with served.failing_reads():
+            assert conn.replies("PING", "WATCH a b")[1] == "NOTDONE"
+        assert conn.replies(repeated, "MULTI", "EXEC") == [OK, OK, reply]

@@ -13,6 +13,7 @@ from fastkv.api.redis.replies import encode
 from fastkv.chaos.polling import PATIENCE_S
 from fastkv.service import slices
 from tests.api.redis.client import parse
+from tests.marks import expect_mark
 
 NAMES = [b"%d" % number for number in range(5000)]
 CONFIRMATIONS = [[b"subscribe", name, count] for count, name in enumerate(NAMES, 1)]
@@ -45,7 +46,8 @@ def test_messages_to_many_subscribers_are_sent_in_chunks_and_in_order(served, mo
     long = bytes(pubsub_registry.MAX_DIRECT_BYTES // 10)
     commands = "MULTI", ("PUBLISH", "all", long), "PUBLISH one short", "UNSUBSCRIBE all", "EXEC"
     monkeypatch.setattr(slices, "is_over", lambda: False)       # UNSUBSCRIBE then finds both messages waiting
-    first, second, replies = parse(last.output(*commands))[4:]
+    with expect_mark("unsubscribed with waiting messages"):
+        first, second, replies = parse(last.output(*commands))[4:]
     assert (first[2], second[2], replies) == (long, b"short", [10, 1, [b"unsubscribe", b"all", 1]])
     assert [each.answer()[2] for each in others] == [long] * 9
 

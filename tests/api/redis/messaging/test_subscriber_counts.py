@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -34,7 +35,7 @@ def test_names_beyond_the_limit_are_not_stored(kind: SubscriptionKind, caplog: p
 class Side:
     """One of two nodes, with a link that loses frames while `loses` is set. It is also its own only subscriber."""
 
-    protocol, caller, connection = 2, UNRESTRICTED, None
+    connection = SimpleNamespace(caller=UNRESTRICTED)
     other: Side
 
     def __init__(self) -> None:

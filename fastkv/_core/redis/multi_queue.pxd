@@ -1,0 +1,28 @@
+# The commands between MULTI and EXEC. See multi_queue.pyx.
+
+cimport cython
+
+from fastkv._core.buffer cimport WriteBuffer
+
+
+@cython.final
+cdef class MultiQueue(WriteBuffer):
+    cdef readonly bint is_open
+    cdef readonly bint has_failed   # a command was refused, so EXEC does nothing
+    cdef bint needs_session         # the connection cannot send it to the engine as it is
+    cdef public int db              # of the last valid SELECT, or -1. It is selected only if EXEC succeeds
+    cdef int traits                 # of the commands that need state, unless `needs_session`
+    cdef readonly Py_ssize_t count
+    cdef Py_ssize_t argument_count
+    cdef Py_ssize_t local_count     # likewise, the other commands
+    cdef Py_ssize_t message_count   # likewise, PUBLISH
+    cdef Py_ssize_t short_bytes     # a longer queue needs the session, and may reach a limit
+    cdef Py_ssize_t text_limit_bytes, memory_limit_bytes
+
+    cpdef list commands(self)
+    cpdef bytes exceeded_limit(self, Py_ssize_t text_bytes, Py_ssize_t argument_count)
+
+    cdef inline void reset(self) noexcept:
+        self.is_open = self.has_failed = self.needs_session = False
+        self.length = self.count = self.argument_count = self.local_count = self.message_count = 0
+        self.traits, self.db = 0, -1

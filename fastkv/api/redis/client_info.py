@@ -1,0 +1,42 @@
+"""Where a Redis client has connected, and what it has revealed about itself."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+from fastkv.config import NodeConfig
+from fastkv.net.peer_address import format_address
+
+
+class ClientInfo:
+    """Describes one client, for CLIENT LIST and for the replies that depend on the kind of client."""
+
+    def __init__(self, config: NodeConfig, get_extra_info: Callable[[str], Any]) -> None:
+        local = get_extra_info("sockname")
+        self.peer = format_address(get_extra_info("peername"))
+        self.local_port = int(local[1]) if isinstance(local, tuple) else 0
+        self.on_sentinel_port = 0 < self.local_port == config.server.sentinel_port
+        self.on_cluster_port = 0 < self.local_port == config.server.redis_cluster_port
+        self.started_at = time.monotonic()
+        self.name = self.library = self.library_version = b""
+        self.used_sentinel = False
+        """Whether the client has queried the master's address on this connection."""
+        self.checked_read_only = False
+        """Whether the client has asked with CONFIG GET whether replicas are read-only."""
+        self.sync_options: dict[bytes, str] = {}
+        """What the client has declared with REPLCONF."""
+
+    @property
+    def server_mode(self) -> str:
+        """The mode that INFO and HELLO report on this connection's port."""
+        return "sentinel" if self.on_sentinel_port else "cluster" if self.on_cluster_port else "standalone"
+
+    @property
+    def needs_master(self) -> bool:
+        """Whether the client is StackExchange.Redis, which does not write to a replica even if that accepts writes.
+
+        Its older versions send no library name, but all check in their handshake whether replicas are read-only.
+        """
+        return self.checked_read_only or self.library.startswith(b"SE.Redis")

@@ -1,0 +1,150 @@
+"""One client's subscriptions, and the messages on their way to it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Iterator, Sequence
+
+from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv.api.redis.client_info import ClientInfo
+from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.messaging.pubsub_registry import PATTERN, PubSubRegistry
+from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
+from fastkv.wire.peer_requests import SubscriptionKind
+
+log = logging.getLogger(__name__)
+
+Cleanup = Callable[[], None] | None
+SUBSCRIPTION_COMMANDS = frozenset(b"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe".split())
+MAX_UNCONFIRMED_BYTES = 256 << 10
+SUBSCRIPTION_MEMORY_BYTES = 384
+"""The memory for each, besides its name."""
+
+
+class Subscriber:
+    """Receives a client's pub/sub messages, keyspace notifications, invalidations and MONITOR lines."""
+
+    def __init__(self, client_id: int, connection: RedisConnection, registry: PubSubRegistry, info: ClientInfo) -> None:
+        self._id, self.connection, self._registry, self._info = client_id, connection, registry, info
+        self.names: dict[SubscriptionKind, dict[bytes, Cleanup]] = {kind: {} for kind in SubscriptionKind}
+        """The subscriptions, each with its cleanup function; see `keyspace_notifications`."""
+        self._subscribed_bytes = {False: 0, True: 0}
+        """The bytes that all channels (False) and patterns (True) count towards their limits."""
+        self.notification_bytes = 0
+        """The memory of the watches for keyspace notifications."""
+        self.has_changed = False
+        """Whether the peers may not know of a change yet; see `confirm`."""
+        self._unconfirmed: bytearray | None = None
+        """The confirmations and later messages that wait while the peers learn of a change."""
+        self.served_s = 0
+        """When the node last sent a message or kept the client waiting, for the idle timeout."""
+        self._dropped = False
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the subscriptions and of the waiting messages."""
+        names_bytes = sum(self._subscribed_bytes.values()) + SUBSCRIPTION_MEMORY_BYTES * self.count
+        return names_bytes + self.notification_bytes + len(self._unconfirmed or b"")
+
+    @property
+    def count(self) -> int:
+        """The number of subscribed channels and patterns."""
+        return sum(map(len, self.names.values()))
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether only pub/sub commands are allowed, because RESP2 cannot distinguish replies from messages."""
+        return self.connection.state.protocol == 2 and self.count > 0
+
+    def check_limit(self, names: Sequence[bytes], *, by_pattern: bool) -> None:
+        """Raise CommandError if these new subscriptions would exceed the connection's limit."""
+        limit_bytes = MAX_PATTERNS_BYTES if by_pattern else MAX_CHANNELS_BYTES
+        if self._subscribed_bytes[by_pattern] + sum(len(name) + SUBSCRIPTION_BYTES for name in names) > limit_bytes:
+            kind = "patterns" if by_pattern else "channels"
+            raise CommandError(
+                f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first"
+            )
+
+    def selects_all_events(self, name: bytes, kind: SubscriptionKind) -> bool:
+        """Return whether a subscription is for all of a sentinel's events, and so for no application's messages."""
+        return self._info.on_sentinel_port and kind == PATTERN and name == b"*"
+
+    def subscribe(self, name: bytes, kind: SubscriptionKind, end: Cleanup = None) -> None:
+        """Subscribe to a channel or a pattern. `end` is called on unsubscribe."""
+        self.names[kind][name] = end
+        self._subscribed_bytes[kind == PATTERN] += len(name) + SUBSCRIPTION_BYTES
+        if not self.selects_all_events(name, kind):
+            self._registry.subscribe(self, name, kind)
+        self.has_changed = True
+
+    def unsubscribe(self, name: bytes, kind: SubscriptionKind) -> None:
+        """Unsubscribe from a channel or a pattern. Do nothing if not subscribed."""
+        subscribed = self.names[kind]
+        if name in subscribed:
+            self._subscribed_bytes[kind == PATTERN] -= len(name) + SUBSCRIPTION_BYTES
+            if not self.selects_all_events(name, kind):
+                self._registry.unsubscribe(self, name, kind)
+            self.has_changed = True
+            if (end := subscribed.pop(name)) is not None:
+                end()
+
+    async def confirm(self, shared: asyncio.Future[list[None]], confirmation: Reply, *, ends_command: bool) -> Reply:
+        """Wait until the reachable nodes count the changed subscriptions, which `shared` reports.
+
+        Return `confirmation`, followed by the messages that arrived meanwhile. The caller must send it immediately.
+
+        If the next command changes subscriptions too, leave the waiting and the output to it, and return NO_REPLY.
+        Clients such as Celery do not wait for a confirmation, so a subscription must not take effect late.
+        """
+        if self._unconfirmed:
+            confirmation = ReplySequence((EncodedReply(self._unconfirmed), confirmation))
+        messages = self._unconfirmed = bytearray()
+        woken = asyncio.Event()
+        shared.add_done_callback(lambda _: woken.set())
+        self.connection.on_input = woken.set
+        try:
+            while not shared.done():
+                if ends_command and (self.connection.next_command or b"").lower() in SUBSCRIPTION_COMMANDS:
+                    output = encode(confirmation, self.connection.state.protocol)
+                    if len(output) < MAX_UNCONFIRMED_BYTES:
+                        messages[:0] = output
+                        return NO_REPLY
+                    ends_command = False
+                await woken.wait()
+                woken.clear()
+        finally:
+            self.connection.on_input = None
+        self.has_changed, self._unconfirmed = False, None
+        return ReplySequence((confirmation, EncodedReply(messages))) if messages else confirmation
+
+    def unsubscribe_all(self) -> Iterator[None]:
+        """Unsubscribe from all channels and patterns, yielding after each."""
+        for kind, names in self.names.items():
+            for name in list(names):
+                self.unsubscribe(name, kind)
+                yield
+
+    def send(self, *fields: Reply) -> None:
+        """Encode and push a message."""
+        self.push(encode(Push(fields), self.connection.state.protocol))
+
+    def push(self, message: bytes) -> None:
+        """Send an encoded message. As in Redis, disconnect a slow client before its output exhausts the memory."""
+        limit_bytes = self._registry.unread_limit_bytes
+        self.served_s = int(time.monotonic())
+        if self.connection.unread + len(self._unconfirmed or b"") > limit_bytes:
+            self._registry.slow_subscribers += not self._dropped
+            self.drop(f"its unread messages exceed limits.subscriber_bytes ({limit_bytes})")
+        elif self._unconfirmed is not None:
+            self._unconfirmed += message
+        else:
+            self.connection.push(message)
+
+    def drop(self, reason: str) -> None:
+        """Log why the subscriber will miss messages, and close its connection."""
+        if not self._dropped:
+            self._dropped = True
+            log.warning("disconnecting Redis subscriber %d at %s: %s", self._id, self._info.peer, reason)
+            self.connection.abort()
