@@ -82,6 +82,7 @@ def test_random_failures(random_failures: tuple[dict[str, Any], Path]) -> None:
     assert verdict["directory"] == str(directory)
 
 
+@pytest.mark.sample
 def test_etcd_clients_take_part(random_failures: tuple[dict[str, Any], Path]) -> None:
     events = map(json.loads, (random_failures[1] / "history.jsonl").read_text().splitlines())
     done = {event["f"] for event in events if event["client"].startswith("etcd-") and event["ev"] == "ok"}

@@ -24,6 +24,7 @@ async def upload_under_a_lock(endpoints: list[str]) -> None:
         assert (await kv.get(lock.key)).revision == lock.token
 
 
+@pytest.mark.sample
 def test_a_lock_is_kept_during_an_upload(tmp_path: Path) -> None:
     extra = f"limits: {{value_bytes: {len(VALUE)}, client_frame_bytes: {2 * len(VALUE)}}}\n"
     with running_cluster(tmp_path, 1, extra=extra) as cluster:

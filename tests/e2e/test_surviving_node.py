@@ -34,6 +34,7 @@ def successor(last: Node, directory: Path, name: str) -> Cluster:
     return Cluster(directory / "new", 1, ports=(last.raft_port, last.http_port), settings=settings)
 
 
+@pytest.mark.sample
 def test_a_new_cluster_has_all_that_the_last_node_has(ruined: tuple[Node, Node], tmp_path: Path) -> None:
     last, former = ruined
     left, new = last.data_path, successor(last, tmp_path, "new")

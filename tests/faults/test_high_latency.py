@@ -17,6 +17,7 @@ FAR = Rule(delay_s=0.35)
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "lease"])
+@pytest.mark.sample
 def test_requests_complete_on_a_node_whose_latency_exceeds_the_election_timeout(
     tmp_path: Path, consistency: str
 ) -> None:

@@ -59,6 +59,7 @@ def drain_celery(application: Application, source: Source) -> None:
 
 
 @pytest.mark.parametrize("library", [CELERY, BULLMQ], ids=lambda library: library.name)
+@pytest.mark.sample
 def test_every_job_runs_exactly_once(tmp_path: Path, library: Library) -> None:
     with queue_cluster(tmp_path) as cluster, running_redis() as source:
         node, ports = cluster.followers()[0], [source.port]

@@ -78,6 +78,7 @@ def test_only_the_popped_job_is_lost(cluster: Cluster, tmp_path: Path, library: 
 
 @pytest.mark.parametrize("server_settings", [{"redis_pop_recovery": True}], ids=["recovery"])
 @pytest.mark.parametrize("library", [CELERY, RQ_SEVERAL_QUEUES, SIDEKIQ, HUEY], ids=lambda library: library.name)
+@pytest.mark.sample
 def test_pop_recovery_returns_the_job_to_its_list(cluster: Cluster, tmp_path: Path, library: Library) -> None:
     with losing_a_reply(cluster, tmp_path, library) as application:
         application.wait_for("ran", [VICTIM])
