@@ -69,7 +69,6 @@ if selected integration; then
     need ruby Ruby command -v ruby
     need "chromium fonts-dejavu-core" "Chromium and a font" command -v chromium
     need systemd systemd-analyze command -v systemd-analyze
-    need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
 fi
 ! selected long || need golang-go Go command -v go
 ! selected long || need ruby-sidekiq Sidekiq command -v sidekiq

@@ -12,6 +12,7 @@ import pytest
 pytestmark = [pytest.mark.long, pytest.mark.needs("redis-server"), pytest.mark.needs("npm")]
 
 
+@pytest.mark.sample
 def test_both_libraries_run_on_both_systems(tmp_path: Path) -> None:
     output = tmp_path / "result.json"
     options = ["--rounds=1", "--jobs=100", "--valkey=redis-server", f"--data-dir={tmp_path}", f"--output={output}"]

@@ -86,6 +86,7 @@ def test_the_repository_can_be_installed_on_the_newest_python(source: Path, tmp_
     check_that_it_serves(installed(python, f"git+file://{source}", tmp_path), source)
 
 
+@pytest.mark.sample
 def test_pip_takes_the_client_s_wheel_on_macos_and_windows_but_never_on_linux(source, tmp_path):
     run(sys.executable, "scripts/release.py", "build", tmp_path / "dist", cwd=source)
     download = [sys.executable, "-m", "pip", "download", "--no-index", "--no-deps", "--only-binary=:all:", "-f", "dist"]
