@@ -20,6 +20,8 @@ from setuptools import Distribution, Extension
 
 from fastkv.version import __version__
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).parent.parent
 
 

@@ -15,6 +15,8 @@ import pytest
 from tests.cli.processes import CLOSED_TO_ROOT
 from tests.faults.corruption import NODE, State, copied, make
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, State]:

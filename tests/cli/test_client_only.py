@@ -17,6 +17,8 @@ from fastkv.cli import cli
 from fastkv.cli.json_codec import standard_dumps
 from tests.client.client_only import ClientOnly
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> ClientOnly:

@@ -15,6 +15,8 @@ from tests.sim.events import MS
 from tests.sim.lab import Lab
 from tests.sim.machine import Machine
 
+pytestmark = pytest.mark.integration
+
 SECOND = 1000 * MS
 SERVER: dict[str, Any] = {
     "tick_us": 5 * MS, "election_ticks": 20, "heartbeat_ticks": 5, "clock_rates": (1.0, 1.0), "iteration_us": 1000,

@@ -29,6 +29,8 @@ from tests.seeds import seeds
 from tests.sim.lab import LOG_LIMIT_BYTES, ORDERLY, SNAPSHOT_BYTES, SNAPSHOTS, UNRELIABLE, Lab
 from tests.sim.network import RELIABLE
 
+pytestmark = pytest.mark.integration
+
 SEEDS = seeds(3, quick=1)
 SMALL: dict[str, Any] = SNAPSHOTS | {"snapshot_log_bytes": SNAPSHOT_BYTES // 5}
 """Clients' commands are short: with so little of the log, one who misses a few of them needs a snapshot."""

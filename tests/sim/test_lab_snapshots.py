@@ -22,6 +22,8 @@ from tests.sim.final_checks import check_states, replayed
 from tests.sim.lab import LOG_LIMIT_BYTES, ORDERLY, SNAPSHOTS, UNRELIABLE, Lab
 from tests.sim.network import RELIABLE, Conditions
 
+pytestmark = pytest.mark.integration
+
 SEEDS = seeds(6)
 
 COMMAND_BYTES = 200
