@@ -65,6 +65,7 @@ def pipeline() -> Iterator[Callable[[bytes], bytes]]:
             batch = commands.take_writes()
             for first, count, replies in engine.execute(batch.data):
                 batch.deliver(replies, first, count)
+        commands.resume_reads()     # renews their share of an iteration
         frontend.run_iteration()
         return client.recv(1 << 20)
 
