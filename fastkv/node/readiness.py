@@ -78,7 +78,7 @@ class ReadinessTracker:
         if not machine.checkpointer.over_limit or machine.checkpointer.stored_index != self._stored_index:
             self._stored_ms, self._stored_index = now_ms, machine.checkpointer.stored_index
         if self._fetch.active or raft.restoring:
-            self._current_ms = _NEVER
+            self._current_ms, self._round_index = _NEVER, 0     # the round may have begun without a commit index
         elif self._has_leader:
             self._advance_round()
         else:

@@ -135,3 +135,14 @@ def test_a_full_memtable_fails_the_check_only_if_no_checkpoint_finishes() -> Non
     assert not failed(bench)
     wait(bench, 6)
     assert failed(bench) == {"checkpoint"}
+
+
+def test_a_round_from_before_a_fetch_does_not_make_a_node_ready(three: Bench) -> None:
+    """The request to fetch a snapshot has no commit index, so a round that starts with it has too low a target."""
+    append(three)
+    three.receive(Message(HEARTBEAT, "node-2", "node-1", 1, commit=1))
+    assert "caught_up" in failed(three)
+    three.receive(Message(SNAPSHOT, "node-2", "node-1", 1, index=30, log_term=1))
+    beat(three, commit=50, match=1)
+    three.node._fetch.cancel()
+    assert "caught_up" in failed(three)
