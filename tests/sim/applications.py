@@ -131,8 +131,8 @@ class Application:
             return [Call(f"CLIENT PAUSE {rng.randint(1, 60)} {rng.choice(('WRITE', 'ALL'))}")]
         if self._uses(Feature.LONG_REQUESTS, 0.1) and key[0] == "h":
             return [Call("MULTI"), self._write(key), *(self._read(key) for _ in range(25)), Call("EXEC", list)]
-        if rng.random() < 0.5:
-            return [self._read(key)]
+        if rng.random() < 0.5:      # often the last key again, before another change hides a missing invalidation
+            return [self._script(self._read(rng.choice((key, self.calls[-1].key or key))))]
         calls = [self._script(rng.choice((self._read, self._write, self._write))(self._key())) for _ in range(3)]
         calls = calls[: rng.randint(1, 3)]
         return [Call("MULTI"), *calls, Call("EXEC", list)] if rng.random() < 0.3 else calls
@@ -237,5 +237,6 @@ class Application:
                 raise Violation(f"an invalidation names {key!r}, which the user may not read")
             self._stale.pop(key, None)
             read = self._cache.pop(key, None)
-            if read and read.is_local and key[0] == "s" and self._must_differ is not None:
+            is_awaited = any(call.key == key for call in self._open + self._queued)     # that reply may be older
+            if read and read.is_local and key[0] == "s" and not is_awaited and self._must_differ is not None:
                 self._must_differ[key] = read

@@ -648,7 +648,7 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(MasterTracker, "update", name_itself)
 
 
-@bug("early-broadcast", "a reply follows its invalidation", Feature.TRACKING | Feature.LONG_REQUESTS, **CALM)
+@bug("early-broadcast", "a reply follows its invalidation", Feature.TRACKING | Feature.SCRIPTS, **CALM)
 def _() -> AbstractContextManager[Any]:
     flags = property(lambda self: ClientFlag.TRACKED | ClientFlag.TRACKS_READS * (not self.prefixes))
     return mock.patch.object(Tracker, "flags", flags)
