@@ -6,7 +6,10 @@ import asyncio
 import heapq
 import itertools
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, TypeVar
+
+from fastkv.chaos import polling
 
 T = TypeVar("T")
 
@@ -106,7 +109,5 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-async def until(true: Callable[[], object]) -> None:
-    """Run the loop until a condition on the client's own state holds."""
-    while not true():  # noqa: ASYNC110 -- the client has no event for it
-        await asyncio.sleep(0)
+until = partial(polling.until, every_s=0)
+"""Polls without a timer, which a stopped clock would never fire."""

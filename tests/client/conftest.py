@@ -8,24 +8,78 @@ import asyncio
 import inspect
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager, nullcontext
+from functools import cache
+from itertools import product
 from typing import Any, cast
 
 import pytest
 import uvloop
 
+from fastkv.client import AsyncClient, connect
 from fastkv.client.backoff import Backoff
+from fastkv.version import PROTOCOL_VERSION
 from tests.client.clock import Clock
-from tests.framework.cluster import running_cluster
+from tests.client.relay import LIMITS, Relay, threaded
+from tests.framework.cluster import Cluster, running_cluster
 
 TEST_TIMEOUT_S = 60.0
 
 
 @pytest.fixture(scope="session")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Start a real node for tests that a fake cannot serve, and yield its address. Each test must use its own keys."""
+    """Start a node's process, and yield its address. Each test must use its own keys."""
     with running_cluster(tmp_path_factory.mktemp("node"), nodes=1) as cluster:
         yield cluster.endpoints
+
+
+@pytest.fixture(scope="package")
+def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Cluster]]:
+    """Provide a function that returns the shared in-process cluster of a size and a protocol version, emptied."""
+
+    @cache
+    def start(nodes: int, version: int) -> Cluster:
+        settings = {"limits": LIMITS, "cluster": {"protocol_version": version}}
+        directory = tmp_path_factory.mktemp("cluster")
+        return stack.enter_context(running_cluster(directory, nodes, settings=settings, in_process=True))
+
+    def emptied(nodes: int = 1, version: int = PROTOCOL_VERSION) -> Cluster:
+        cluster = start(nodes, version)
+        if any(node.runtime.machine.key_count for node in cluster):
+            with connect(cluster.endpoints, timeout=60, exactly_once=False) as kv:
+                kv.delete_all()
+        return cluster
+
+    with ExitStack() as stack:
+        yield emptied
+
+
+@pytest.fixture
+def node(request: pytest.FixtureRequest, clusters: Callable[..., Cluster]) -> Iterator[Relay]:
+    """Provide a relay to a single node. An indirect parameter selects an older protocol version."""
+    cluster = clusters(version=getattr(request, "param", PROTOCOL_VERSION))
+    relay = Relay(cluster, *cluster, {})
+    with nullcontext() if inspect.iscoroutinefunction(request.function) else threaded(relay):
+        yield relay
+
+
+@pytest.fixture
+def kv(node: Relay) -> AsyncClient:
+    """Provide a coroutine test with a connected client of `node`."""
+    return AsyncClient(node.address)
+
+
+@pytest.fixture
+def first(clusters: Callable[..., Cluster]) -> Relay:
+    """Provide a coroutine test with a relay to the leader of two nodes."""
+    cluster = clusters(2)
+    return Relay(cluster, cluster.leader(), {})
+
+
+@pytest.fixture
+def second(first: Relay) -> Relay:
+    """Provide a relay to the follower of `first`."""
+    return Relay(first.cluster, *first.cluster.followers(), first._addresses)
 
 
 @pytest.fixture
@@ -86,7 +140,11 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
         if "clock" in arguments:
             arguments["clock"] = Clock(asyncio.get_running_loop())
         with cancelled_after(TEST_TIMEOUT_S):
-            await pyfuncitem.obj(**arguments)
+            async with AsyncExitStack() as stack:
+                for kind, fixture in product((Relay, AsyncClient), pyfuncitem.funcargs.values()):
+                    if isinstance(fixture, kind):
+                        await stack.enter_async_context(fixture)
+                await pyfuncitem.obj(**arguments)
         await asyncio.sleep(0)
         left = asyncio.all_tasks() - {asyncio.current_task()}
         assert not left, f"tasks left behind: {left}"

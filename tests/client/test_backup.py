@@ -21,7 +21,13 @@ from fastkv.wire.backup import (
     encode_backup_offer,
     encode_backup_request,
 )
-from tests.client.fake_node import FakeNode, Request
+from tests.client.relay import (
+    Relay,
+    Request,
+    cut,
+    ignore,
+    refuse,
+)
 
 CONTENT = bytes(range(256)) * 41 + b"end"
 OFFER = BackupOffer(700, 3, len(CONTENT), 0x55, "lmdb-0.9")
@@ -50,7 +56,7 @@ def behave(request: Request, content: bytes) -> None:
     request.link.transport.close()
 
 
-async def download(node: FakeNode, *, stale: bool = False, timeout_s: float = 30.0, room_bytes: int = 4096) -> bytes:
+async def download(node: Relay, *, stale: bool = False, timeout_s: float = 30.0, room_bytes: int = 4096) -> bytes:
     found = await Download.open(
         Address.parse(node.address), Settings(connect_timeout_s=30), stale=stale, timeout_s=timeout_s
     )
@@ -66,28 +72,25 @@ async def download(node: FakeNode, *, stale: bool = False, timeout_s: float = 30
 
 
 @pytest.mark.parametrize("room_bytes", [1, 1000, len(CONTENT) - 1, len(CONTENT), 1 << 20])
-async def test_all_bytes_arrive_in_order_for_any_buffer_size(room_bytes: int) -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = source = Source()
-        assert await download(node, room_bytes=room_bytes) == CONTENT
-        assert source.asked == [BackupRequest(0, 0), BackupRequest(OFFER.index, OFFER.state_hash)]
-        await node.until_disconnected()
+async def test_all_bytes_arrive_in_order_for_any_buffer_size(node: Relay, room_bytes: int) -> None:
+    node.on[Opcode.BACKUP] = source = Source()
+    assert await download(node, room_bytes=room_bytes) == CONTENT
+    assert source.asked == [BackupRequest(0, 0), BackupRequest(OFFER.index, OFFER.state_hash)]
+    await node.until_disconnected()
 
 
-async def test_a_backup_larger_than_one_receive() -> None:
+async def test_a_backup_larger_than_one_receive(node: Relay) -> None:
     content = bytes(range(256)) * (3 * RECEIVE_BYTES // 256) + b"end"
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = Source(
-            lambda request: behave(request, content), BackupOffer(1, 1, len(content), 1, "lmdb-0.9")
-        )
-        assert await download(node, room_bytes=1 << 20) == content
+    node.on[Opcode.BACKUP] = Source(
+        lambda request: behave(request, content), BackupOffer(1, 1, len(content), 1, "lmdb-0.9")
+    )
+    assert await download(node, room_bytes=1 << 20) == content
 
 
-async def test_the_request_can_allow_a_stale_backup() -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = source = Source()
-        await download(node, stale=True)
-        assert [ask.stale for ask in source.asked] == [True, False]
+async def test_the_request_can_allow_a_stale_backup(node: Relay) -> None:
+    node.on[Opcode.BACKUP] = source = Source()
+    await download(node, stale=True)
+    assert [ask.stale for ask in source.asked] == [True, False]
 
 
 @pytest.mark.parametrize(
@@ -99,15 +102,14 @@ async def test_the_request_can_allow_a_stale_backup() -> None:
         (Status.KEY_NOT_FOUND, Unavailable),
     ],
 )
-async def test_a_refusal_includes_the_reason(status: int, error: type[FastKVError]) -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = lambda request: request.reply(status, b"because")
-        with pytest.raises(error, match="because"):
-            await download(node)
-        node.on[Opcode.BACKUP] = Source(lambda request: request.reply(status, b"later"))
-        with pytest.raises(error, match="later"):
-            await download(node)
-        await node.until_disconnected()
+async def test_a_refusal_includes_the_reason(node: Relay, status: int, error: type[FastKVError]) -> None:
+    node.on[Opcode.BACKUP] = refuse(status, b"because")
+    with pytest.raises(error, match="because"):
+        await download(node)
+    node.on[Opcode.BACKUP] = Source(refuse(status, b"later"))
+    with pytest.raises(error, match="later"):
+        await download(node)
+    await node.until_disconnected()
 
 
 def say(opcode: int, status: int = 0, body: bytes = b"") -> Callable[[Request], None]:
@@ -118,7 +120,7 @@ def say(opcode: int, status: int = 0, body: bytes = b"") -> Callable[[Request], 
 @pytest.mark.parametrize(
     ("send", "error", "says"),
     [
-        (lambda request: request.link.cut(), Unavailable, "lost|closed the connection"),
+        (cut, Unavailable, "lost|closed the connection"),
         (lambda request: request.link.transport.close(), Unavailable, "closed the connection before"),
         (lambda request: behave(request, CONTENT[:-1]), Unavailable, "before the backup was complete"),
         (say(Opcode.GOODBYE), Unavailable, "closed the connection before"),
@@ -129,48 +131,45 @@ def say(opcode: int, status: int = 0, body: bytes = b"") -> Callable[[Request], 
     ],
 )
 async def test_a_truncated_backup(
-    send: Callable[[Request], None], error: type[FastKVError], says: str
+    node: Relay, send: Callable[[Request], None], error: type[FastKVError], says: str
 ) -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = Source(send)
-        with pytest.raises(error, match=says):
-            await download(node)
-        await node.until_disconnected()
+    node.on[Opcode.BACKUP] = Source(send)
+    with pytest.raises(error, match=says):
+        await download(node)
+    await node.until_disconnected()
 
 
-async def test_a_node_that_is_unreachable_or_disconnects_before_its_offer() -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = lambda request: request.link.cut()
-        with pytest.raises(Unavailable, match=r"connection to .* lost|closed the connection"):
-            await download(node)
+async def test_a_node_that_is_unreachable_or_disconnects_before_its_offer(node: Relay) -> None:
+    node.on[Opcode.BACKUP] = cut
+    with pytest.raises(Unavailable, match=r"connection to .* lost|closed the connection"):
+        await download(node)
+    await node.stop()
     with pytest.raises(Unavailable, match="cannot connect to"):
         await download(node)
 
 
-async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it() -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = lambda request: None
-        with pytest.raises(Timeout, match=r"timed out after 0\.2 s"):
-            await download(node, timeout_s=0.2)
+async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it(node: Relay) -> None:
+    node.on[Opcode.BACKUP] = ignore
+    with pytest.raises(Timeout, match=r"timed out after 0\.2 s"):
+        await download(node, timeout_s=0.2)
 
-        def stop(request: Request) -> None:
-            request.reply()
-            request.link.write(CONTENT[:5000])
+    def stop(request: Request) -> None:
+        request.reply()
+        request.link.write(CONTENT[:5000])
 
-        node.on[Opcode.BACKUP] = Source(stop)
-        settings = Settings(connect_timeout_s=30)
-        opened = await Download.open(Address.parse(node.address), settings, stale=False, timeout_s=30)
-        opened._set_timeout(0.05)      # only now, so that the offer has time to arrive
-        with pytest.raises(Timeout, match="timed out waiting for backup data"):
-            await asyncio.to_thread(list, opened.pieces(lambda: memoryview(bytearray(4096))))
-        opened.close()
+    node.on[Opcode.BACKUP] = Source(stop)
+    settings = Settings(connect_timeout_s=30)
+    opened = await Download.open(Address.parse(node.address), settings, stale=False, timeout_s=30)
+    opened._set_timeout(0.05)      # only now, so that the offer has time to arrive
+    with pytest.raises(Timeout, match="timed out waiting for backup data"):
+        await asyncio.to_thread(list, opened.pieces(lambda: memoryview(bytearray(4096))))
+    opened.close()
 
 
-async def test_an_invalid_offer() -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = lambda request: request.reply(body=b"short")
-        with pytest.raises(ProtocolError, match="invalid backup offer"):
-            await download(node)
+async def test_an_invalid_offer(node: Relay) -> None:
+    node.on[Opcode.BACKUP] = lambda request: request.reply(body=b"short")
+    with pytest.raises(ProtocolError, match="invalid backup offer"):
+        await download(node)
 
 
 @pytest.mark.parametrize(

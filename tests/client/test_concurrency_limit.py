@@ -11,12 +11,17 @@ from fastkv._core.codes import Opcode, Status
 from fastkv.client import AsyncClient, ClientClosed, Item
 from fastkv.client.concurrency_limit import ConcurrencyLimiter
 from tests.client.clock import Clock
-from tests.client.fake_node import FakeNode, Request
+from tests.client.relay import (
+    Relay,
+    Request,
+    ignore,
+    refuse,
+)
 
 
-async def test_a_moving_queue_may_take_longer_than_the_timeout(clock: Clock) -> None:
-    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.5) as kv:
-        node.on[Opcode.PUT] = lambda request: None
+async def test_a_moving_queue_may_take_longer_than_the_timeout(node: Relay, clock: Clock) -> None:
+    async with AsyncClient(node.address, max_in_flight=1, timeout=0.5) as kv:
+        node.on[Opcode.PUT] = ignore
         puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(20)))
         for count in range(1, 21):
             asked = await node.until_received(Opcode.PUT, count)
@@ -25,9 +30,9 @@ async def test_a_moving_queue_may_take_longer_than_the_timeout(clock: Clock) -> 
         assert len(await puts) == 20
 
 
-async def test_a_stalled_queue_fails_all_waiters_as_not_done(clock: Clock) -> None:
-    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.3) as kv:
-        node.on[Opcode.PUT] = lambda request: None
+async def test_a_stalled_queue_fails_all_waiters_as_not_done(node: Relay, clock: Clock) -> None:
+    async with AsyncClient(node.address, max_in_flight=1, timeout=0.3) as kv:
+        node.on[Opcode.PUT] = ignore
         puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(50)), return_exceptions=True)
         results = await clock.run_out(puts, after=node.until_received(Opcode.PUT))
         await kv.status()       # a barrier: the node has received all that was sent
@@ -65,14 +70,14 @@ async def test_a_finished_request_wakes_only_one_waiter() -> None:
     assert limiter.try_acquire()
 
 
-async def test_a_permit_for_a_cancelled_request_goes_to_the_next() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
+async def test_a_permit_for_a_cancelled_request_goes_to_the_next(node: Relay) -> None:
+    async with AsyncClient(node.address, max_in_flight=1) as kv:
         before = kv._cluster.acquire_slot(None)
         first, second = (asyncio.create_task(kv.put("k", value)) for value in ("1", "2"))
         await asyncio.sleep(0)
         kv._cluster.release_slot(before)
         first.cancel()
-        assert await second == 1
+        assert await second == node.base + 1
         assert first.cancelled()
         assert len(node.received(Opcode.PUT)) == 1
 
@@ -90,8 +95,8 @@ async def test_a_permit_has_the_deadline_of_its_request() -> None:
     assert await own == now + 5
 
 
-async def test_a_stall_of_the_client_is_not_blamed_on_the_node(clock: Clock) -> None:
-    async with FakeNode() as node, AsyncClient(node.address, timeout=0.2, max_in_flight=2) as kv:
+async def test_a_stall_of_the_client_is_not_blamed_on_the_node(node: Relay, clock: Clock) -> None:
+    async with AsyncClient(node.address, timeout=0.2, max_in_flight=2) as kv:
         await kv.put("k", "v")
 
         async def put(number: int) -> int:
@@ -102,8 +107,8 @@ async def test_a_stall_of_the_client_is_not_blamed_on_the_node(clock: Clock) -> 
         assert len(await asyncio.gather(*(put(number) for number in range(10)))) == 10
 
 
-async def test_cancelled_queued_puts_are_not_sent_and_the_others_continue() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=4) as kv:
+async def test_cancelled_queued_puts_are_not_sent_and_the_others_continue(node: Relay) -> None:
+    async with AsyncClient(node.address, max_in_flight=4) as kv:
         held: list[Request] = []
         node.on[Opcode.PUT] = held.append
         puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(600)]
@@ -117,53 +122,38 @@ async def test_cancelled_queued_puts_are_not_sent_and_the_others_continue() -> N
         assert len(node.received(Opcode.PUT)) == 104
 
 
-async def test_each_of_many_puts_gets_its_own_error() -> None:
-    def answer(request: Request) -> None:
-        if request.key in (b"k3", b"k5"):
-            request.reply(Status.VALUE_TOO_LARGE, b"the server's words")
-        else:
-            request.serve()
-
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        node.on[Opcode.PUT] = answer
-        found = await asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(8)), return_exceptions=True)
-        assert [type(one) for one in found].count(int) == 6
-        assert isinstance(found[3], fastkv.ValueTooLarge)
-        assert isinstance(found[5], fastkv.ValueTooLarge)
-        assert found[3] is not found[5]
+async def test_each_of_many_puts_gets_its_own_error(node: Relay, kv: AsyncClient) -> None:
+    node.on[Opcode.PUT] = refuse(Status.VALUE_TOO_LARGE, b"no", b"k3", b"k5")
+    found = await asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(8)), return_exceptions=True)
+    assert [type(one) for one in found].count(int) == 6
+    assert isinstance(found[3], fastkv.ValueTooLarge)
+    assert isinstance(found[5], fastkv.ValueTooLarge)
+    assert found[3] is not found[5]
 
 
-async def test_unsendable_puts_fail_together_and_close_fails_queued_ones() -> None:
-    async with FakeNode() as node:
-        kv = AsyncClient(node.address, max_in_flight=2)
+async def test_unsendable_puts_fail_together_and_close_fails_queued_ones(node: Relay) -> None:
+    kv = AsyncClient(node.address, max_in_flight=2)
+    await kv.put("k", "v")
+    node.on[Opcode.PUT] = ignore
+    puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(300)]
+    await node.until_received(Opcode.PUT, 3)
+    await kv.close()
+    found = await asyncio.gather(*puts, return_exceptions=True)
+    unknown = [one for one in found if isinstance(one, fastkv.OutcomeUnknown)]
+    assert len(unknown) == len(node.received(Opcode.PUT)) - 1
+    assert all(isinstance(one, ClientClosed) for one in found if one not in unknown)
+
+
+async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again(node: Relay) -> None:
+    async with AsyncClient(node.address, timeout=3600) as kv:
         await kv.put("k", "v")
-        node.on[Opcode.PUT] = lambda request: None
-        puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(300)]
-        await node.until_received(Opcode.PUT, 3)
-        await kv.close()
-        found = await asyncio.gather(*puts, return_exceptions=True)
-        unknown = [one for one in found if isinstance(one, fastkv.OutcomeUnknown)]
-        assert len(unknown) == len(node.received(Opcode.PUT)) - 1
-        assert all(isinstance(one, ClientClosed) for one in found if one not in unknown)
-
-
-async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, timeout=3600) as kv:
-        await kv.put("k", "v")
-        node.on[Opcode.PUT] = lambda request: None
+        node.on[Opcode.PUT] = ignore
         puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(10)]
         await node.until_received(Opcode.PUT, 11)
         for put in puts[::2]:
             put.cancel()
         await asyncio.wait(puts[::2])
-
-        def answer(request: Request) -> None:
-            if request.key == b"k1":
-                request.reply(Status.OVERLOADED)
-            else:
-                request.serve()
-
-        node.on[Opcode.PUT] = answer
+        node.on[Opcode.PUT] = refuse(Status.OVERLOADED, b"no", b"k1")
         node.links[0].cut()
         assert len(await asyncio.gather(*puts[3::2])) == 4
         await node.until_received(Opcode.PUT, 16)      # those four, and the first one
@@ -173,18 +163,10 @@ async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again() -
         assert again == {b"k1", b"k3", b"k5", b"k7", b"k9"}
 
 
-async def test_concurrent_reads_are_batched_and_each_gets_its_own_result() -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        await kv.put_many({f"k{n}": str(n) for n in range(0, 20, 2)})
-
-        def answer(request: Request) -> None:
-            if request.key == b"k7":
-                request.reply(Status.INVALID_REQUEST, b"no")
-            else:
-                request.serve()
-
-        node.on[Opcode.GET] = answer
-        found = await asyncio.gather(*(kv.get(f"k{n}") for n in range(20)), return_exceptions=True)
-        assert isinstance(found.pop(7), fastkv.RequestError)
-        texts = [item.text for item in found if isinstance(item, Item)]
-        assert texts == [None if n % 2 else str(n) for n in range(20) if n != 7]
+async def test_concurrent_reads_are_batched_and_each_gets_its_own_result(node: Relay, kv: AsyncClient) -> None:
+    await kv.put_many({f"k{n}": str(n) for n in range(0, 20, 2)})
+    node.on[Opcode.GET] = refuse(Status.INVALID_REQUEST, b"no", b"k7")
+    found = await asyncio.gather(*(kv.get(f"k{n}") for n in range(20)), return_exceptions=True)
+    assert isinstance(found.pop(7), fastkv.RequestError)
+    texts = [item.text for item in found if isinstance(item, Item)]
+    assert texts == [None if n % 2 else str(n) for n in range(20) if n != 7]

@@ -8,15 +8,13 @@ import pytest
 
 import fastkv
 from tests.cli.in_process import run
-from tests.framework.cluster import running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.filterwarnings("error:delete_prefix")]
+pytestmark = pytest.mark.filterwarnings("error:delete_prefix")
 
 
-@pytest.fixture(scope="module")
-def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with running_cluster(tmp_path_factory.mktemp("node"), 1) as cluster:
-        yield cluster.endpoints
+@pytest.fixture
+def endpoint(clusters) -> str:
+    return clusters().endpoints
 
 
 @pytest.fixture

@@ -21,8 +21,12 @@ from fastkv.client.backup import Download
 from fastkv.client.connection import Connection
 from fastkv.client.settings import Settings
 from fastkv.net.resolver import Resolver
-from tests.client.clock import Clock, fast_forwarding_loop
-from tests.client.fake_node import FakeNode, Request
+from tests.client.clock import Clock, fast_forwarding_loop, until
+from tests.client.relay import (
+    Relay,
+    Request,
+    refuse,
+)
 from tests.net.blackhole import silent
 
 NAME = "kv.test"
@@ -59,12 +63,11 @@ async def connect(endpoint: str, **options: Any) -> None:
         pass
 
 
-async def test_a_silent_address_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
-    async with FakeNode() as node:
-        with silent("127.0.0.2", node.port), silent("127.0.0.3", node.port):
-            leads_to("127.0.0.2", "127.0.0.3", "127.0.0.1")
-            async with AsyncClient(f"{NAME}:{node.port}") as kv:
-                assert await kv.put("k", "v") == 1
+async def test_a_silent_address_does_not_hide_the_next_one(node: Relay, leads_to: Callable[..., None]) -> None:
+    with silent("127.0.0.2", node.port), silent("127.0.0.3", node.port):
+        leads_to("127.0.0.2", "127.0.0.3", "127.0.0.1")
+        async with AsyncClient(f"{NAME}:{node.port}") as kv:
+            assert await kv.put("k", "v") == node.base + 1
 
 
 async def test_an_http_port_is_recognised() -> None:
@@ -92,56 +95,54 @@ async def test_each_silent_address_is_named(clock: Clock, monkeypatch: pytest.Mo
         await clock.run_out(connect(f"{NAME}:{port}", connect_timeout=0.3, timeout=2.0))
 
 
-async def test_a_node_has_time_to_check_a_password(clock: Clock) -> None:
+async def test_a_node_has_time_to_check_a_password(node: Relay, clock: Clock) -> None:
     """It answers once the time for connecting is over. Everybody else has given it up by then."""
-    async with FakeNode() as node:
-        hellos: list[Request] = []
-        node.on[Opcode.HELLO] = hellos.append
-        kv = AsyncClient(node.address, connect_timeout=0.2, user="alice", password="secret")
-        put = asyncio.ensure_future(kv.put("k", "v"))
-        await node.state.until(lambda: hellos)
-        await clock.advance(0.4)
-        hellos.pop().serve()
-        assert await put == 1
-        await kv.close()
-        with pytest.raises(fastkv.Unavailable, match=r"timed out after 0\.2 s"):
-            await clock.run_out(connect(node.address, connect_timeout=0.2), after=node.state.until(lambda: hellos))
+    hellos: list[Request] = []
+    node.on[Opcode.HELLO] = hellos.append
+    kv = AsyncClient(node.address, connect_timeout=0.2, user="alice", password="secret")
+    put = asyncio.ensure_future(kv.put("k", "v"))
+    await until(lambda: hellos)
+    await clock.advance(0.4)
+    hellos.pop().serve()
+    assert await put == node.base + 1
+    await kv.close()
+    with pytest.raises(fastkv.Unavailable, match=r"timed out after 0\.2 s"):
+        await clock.run_out(connect(node.address, connect_timeout=0.2), after=until(lambda: hellos))
 
 
-async def test_a_foreign_address_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
-    async with FakeNode() as node, FakeNode() as stranger:
-        stranger.on[Opcode.HELLO] = lambda request: request.reply(Status.WRONG_CLUSTER, b"this is another cluster")
+async def test_a_foreign_address_does_not_hide_the_next_one(
+    first: Relay, second: Relay, leads_to: Callable[..., None]
+) -> None:
+    second.on[Opcode.HELLO] = refuse(Status.WRONG_CLUSTER, b"this is another cluster")
+    leads_to("127.0.0.2", "127.0.0.1")
+    with socket.create_server(("127.0.0.2", first.port)) as listener:
+        def hang_up() -> None:
+            listener.accept()[0].close()
+
+        other = threading.Thread(target=hang_up)
+        other.start()
+        async with AsyncClient(f"{NAME}:{first.port}") as kv:
+            assert await kv.put("k", "v") == first.base + 1
+        other.join()
+    leads_to("127.0.0.4", "127.0.0.1")
+    with pytest.raises(fastkv.WrongCluster, match="this is another cluster"):
+        async with AsyncClient(f"{NAME}:{second.port}"):
+            pass
+
+
+async def test_silent_nodes_cost_no_more_than_a_moment_each(node: Relay) -> None:
+    with silent("127.0.0.2") as first, silent("127.0.0.2") as second:
+        client = AsyncClient([f"127.0.0.2:{first}", f"127.0.0.2:{second}", node.address], connect_timeout=3600.0)
+        async with client as kv:
+            assert await kv.put("k", "v") == node.base + 1
+
+
+async def test_a_backup_finds_the_address_that_answers(node: Relay, leads_to: Callable[..., None]) -> None:
+    node.on[Opcode.BACKUP] = refuse(Status.NO_SPACE, b"found, and full")
+    with silent("127.0.0.2", node.port):
         leads_to("127.0.0.2", "127.0.0.1")
-        with socket.create_server(("127.0.0.2", node.port)) as listener:
-            def hang_up() -> None:
-                listener.accept()[0].close()
-
-            other = threading.Thread(target=hang_up)
-            other.start()
-            async with AsyncClient(f"{NAME}:{node.port}") as kv:
-                assert await kv.put("k", "v") == 1
-            other.join()
-        leads_to("127.0.0.4", "127.0.0.1")
-        with pytest.raises(fastkv.WrongCluster, match="this is another cluster"):
-            async with AsyncClient(f"{NAME}:{stranger.port}"):
-                pass
-
-
-async def test_silent_nodes_cost_no_more_than_a_moment_each() -> None:
-    async with FakeNode() as node:
-        with silent("127.0.0.2") as first, silent("127.0.0.2") as second:
-            client = AsyncClient([f"127.0.0.2:{first}", f"127.0.0.2:{second}", node.address], connect_timeout=3600.0)
-            async with client as kv:
-                assert await kv.put("k", "v") == 1
-
-
-async def test_a_backup_finds_the_address_that_answers(leads_to: Callable[..., None]) -> None:
-    async with FakeNode() as node:
-        node.on[Opcode.BACKUP] = lambda request: request.reply(Status.NO_SPACE, b"found, and full")
-        with silent("127.0.0.2", node.port):
-            leads_to("127.0.0.2", "127.0.0.1")
-            with pytest.raises(fastkv.FastKVError, match="found, and full"):
-                await Download.open(Address(NAME, node.port), Settings(), stale=False, timeout_s=60)
+        with pytest.raises(fastkv.FastKVError, match="found, and full"):
+            await Download.open(Address(NAME, node.port), Settings(), stale=False, timeout_s=60)
 
 
 @pytest.mark.usefixtures("mute_name_server")

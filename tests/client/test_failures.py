@@ -11,35 +11,19 @@ import pytest
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
+from fastkv.chaos.ports import free_ports
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
 from fastkv.net.happy_eyeballs import STAGGER_S
 from tests.client.clock import Clock, until
-from tests.client.fake_node import FakeNode, Request, State
-
-
-def cut(request: Request) -> None:
-    request.link.cut()
-
-
-def ignore(request: Request) -> None:
-    """Say nothing at all."""
-
-
-class Times:
-    """Answers `status` so many times, then behaves."""
-
-    def __init__(self, times: int, status: int) -> None:
-        self.left = times
-        self.status = status
-
-    def __call__(self, request: Request) -> None:
-        if not self.left:
-            request.serve()
-            return
-        self.left -= 1
-        request.reply(self.status, b"not now")
-
+from tests.client.relay import (
+    Relay,
+    Request,
+    at_first,
+    cut,
+    ignore,
+    refuse,
+)
 
 # -- answers that say: nothing was done --------------------------------------------------------------------------------
 
@@ -48,11 +32,12 @@ class Times:
     "status",
     [Status.NO_LEADER, Status.OVERLOADED, Status.SHUTTING_DOWN, Status.NOT_LEADER, Status.CORRUPT_STATE],
 )
-async def test_a_request_that_was_not_done_is_retried_until_it_succeeds(status: Status) -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        node.on[Opcode.PUT] = Times(3, status)
-        assert await kv.put("k", "v") == 1
-        assert len(node.received(Opcode.PUT)) == 4
+async def test_a_request_that_was_not_done_is_retried_until_it_succeeds(
+    node: Relay, kv: AsyncClient, status: Status
+) -> None:
+    node.on[Opcode.PUT] = at_first(*[refuse(status)] * 3)
+    assert await kv.put("k", "v") == node.base + 1
+    assert len(node.received(Opcode.PUT)) == 4
 
 
 @pytest.mark.parametrize(
@@ -65,7 +50,7 @@ async def test_a_request_that_was_not_done_is_retried_until_it_succeeds(status: 
     ],
 )
 async def test_a_request_that_keeps_failing_raises_its_error_at_the_deadline(
-    status: Status, error: type[fastkv.NotDone], monkeypatch: pytest.MonkeyPatch
+    node: Relay, kv: AsyncClient, status: Status, error: type[fastkv.NotDone], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pauses: Counter[Backoff] = Counter()
 
@@ -74,41 +59,33 @@ async def test_a_request_that_keeps_failing_raises_its_error_at_the_deadline(
         return 0.01 if pauses[backoff] == 1 else 3600.0     # two tries, and none near the deadline
 
     monkeypatch.setattr(Backoff, "next_s", first_short_then_long)
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        node.on[Opcode.PUT] = Times(1_000_000, status)
-        with pytest.raises(error, match="not now"):
-            await kv.put("k", "v", timeout=60)
-        assert len(node.received(Opcode.PUT)) == 2
+    node.on[Opcode.PUT] = refuse(status)
+    with pytest.raises(error, match="not now"):
+        await kv.put("k", "v", timeout=60)
+    assert len(node.received(Opcode.PUT)) == 2
 
 
-async def test_a_node_without_a_leader_is_left_for_one_that_has_one() -> None:
-    state = State()
-    async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
-        async with AsyncClient(first.address) as kv:
-            state.leader = second
-            await kv.status()
-        first.on[Opcode.GET] = Times(1_000_000, Status.NO_LEADER)
-        state.leader = None
-        async with AsyncClient([first.address, second.address]) as kv:
-            items = [await kv.get("k") for _ in range(5)]
-        assert all(item.value is None for item in items)
-        assert len(first.received(Opcode.GET)) <= 1
+async def test_a_node_without_a_leader_is_left_for_one_that_has_one(first: Relay, second: Relay) -> None:
+    first.on[Opcode.GET] = refuse(Status.NO_LEADER)
+    first.hides_leader = second.hides_leader = True
+    async with AsyncClient([first.address, second.address]) as kv:
+        assert not any([await kv.get("k") for _ in range(5)])
+    assert len(first.received(Opcode.GET)) <= 1
 
 
-async def test_a_read_that_the_server_could_not_finish_is_retried() -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        node.on[Opcode.GET] = Times(1, Status.TIMEOUT)
-        assert (await kv.get("k")).value is None
-        node.on[Opcode.GET] = Times(1, Status.OUTCOME_UNKNOWN)  # of a read that is as good as a timeout
-        assert (await kv.get("k")).value is None
-        assert len(node.received(Opcode.GET)) == 4
+async def test_a_read_that_the_server_could_not_finish_is_retried(node: Relay, kv: AsyncClient) -> None:
+    node.on[Opcode.GET] = at_first(refuse(Status.TIMEOUT))
+    assert (await kv.get("k")).value is None
+    node.on[Opcode.GET] = at_first(refuse(Status.OUTCOME_UNKNOWN))  # of a read that is as good as a timeout
+    assert (await kv.get("k")).value is None
+    assert len(node.received(Opcode.GET)) == 4
 
 
 # -- connections that end ----------------------------------------------------------------------------------------------
 
 
-async def test_a_write_that_was_sent_and_not_answered_is_unknown_and_not_repeated() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, exactly_once=False) as kv:
+async def test_a_write_that_was_sent_and_not_answered_is_unknown_and_not_repeated(node: Relay) -> None:
+    async with AsyncClient(node.address, exactly_once=False) as kv:
         node.on[Opcode.PUT] = cut
         with pytest.raises(fastkv.OutcomeUnknown):
             await kv.put("k", "v")
@@ -121,39 +98,29 @@ async def test_a_write_that_was_sent_and_not_answered_is_unknown_and_not_repeate
         assert len(node.received(Opcode.DELETE)) == 1
 
 
-async def test_a_read_is_retried_on_a_new_connection() -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
+async def test_a_read_is_retried_on_a_new_connection(node: Relay, kv: AsyncClient) -> None:
+    await kv.put("k", "v")
+    node.on[Opcode.GET] = at_first(cut)
+    assert (await kv.get("k")).text == "v"
+    assert len(node.received(Opcode.GET)) == 2
+
+
+async def test_reads_and_new_writes_fail_over_to_another_node(first: Relay, second: Relay) -> None:
+    async with AsyncClient(first.address) as kv:
+        await first.until_received(Opcode.STATUS)  # that is where it learns of the second
         await kv.put("k", "v")
-
-        def cut_once(request: Request) -> None:
-            del node.on[Opcode.GET]
-            request.link.cut()
-
-        node.on[Opcode.GET] = cut_once
-        assert (await kv.get("k")).text == "v"
-        assert len(node.received(Opcode.GET)) == 2
-
-
-async def test_reads_and_new_writes_fail_over_to_another_node() -> None:
-    state = State()
-    async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
-        state.leader = first
-        async with AsyncClient(first.address) as kv:
-            await first.until_received(Opcode.STATUS)  # that is where it learns of the second
-            await kv.put("k", "v")
-            first.on[Opcode.GET] = ignore
-            read = asyncio.ensure_future(kv.get("k"))
-            await first.until_received(Opcode.GET)
-            state.leader = second
-            await first.stop()
-            assert (await read).text == "v"
-            assert await kv.put("k", "w") == 2
-            assert second.received(Opcode.PUT)
-        await first.start()
+        first.on[Opcode.GET] = ignore
+        read = asyncio.ensure_future(kv.get("k"))
+        await first.until_received(Opcode.GET)
+        second.lead()
+        await first.stop()
+        assert (await read).text == "v"
+        assert await kv.put("k", "w") == first.base + 2
+        assert second.received(Opcode.PUT)
 
 
-async def test_in_flight_requests_notice_a_disconnect_immediately() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, exactly_once=False) as kv:
+async def test_in_flight_requests_notice_a_disconnect_immediately(node: Relay) -> None:
+    async with AsyncClient(node.address, exactly_once=False) as kv:
         node.on[Opcode.PUT] = ignore
         puts = asyncio.gather(*(kv.put(f"k{i}", b"v") for i in range(10)), return_exceptions=True)
         await node.until_received(Opcode.PUT, 10)
@@ -162,19 +129,14 @@ async def test_in_flight_requests_notice_a_disconnect_immediately() -> None:
 
 
 async def test_no_listener_raises_unavailable_with_the_endpoints(clock: Clock, backed_off: asyncio.Event) -> None:
-    async with FakeNode() as node:
-        address = node.address
-    async with FakeNode() as node:
-        silent = node.address
-    kv = AsyncClient([address, silent])
-    with pytest.raises(fastkv.Unavailable, match=address):
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(2)]
+    kv = AsyncClient(addresses)
+    with pytest.raises(fastkv.Unavailable, match=addresses[0]):
         await clock.run_out(kv.connect(), after=backed_off.wait())
     await kv.close()
 
 
-async def test_a_write_waits_for_a_node_to_come_up(clock: Clock, backed_off: asyncio.Event) -> None:
-    node = FakeNode()
-    await node.start()
+async def test_a_write_waits_for_a_node_to_come_up(node: Relay, clock: Clock, backed_off: asyncio.Event) -> None:
     await node.stop()
     kv = AsyncClient(node.address)
     put = asyncio.ensure_future(kv.put("k", "v", timeout=7200))
@@ -183,33 +145,21 @@ async def test_a_write_waits_for_a_node_to_come_up(clock: Clock, backed_off: asy
     assert not put.done()
     await node.start()
     clock.stall(2)
-    assert await put == 1
+    assert await put == node.base + 1
     await kv.close()
-    await node.stop()
 
 
 # -- deadlines ---------------------------------------------------------------------------------------------------------
 
 
-async def test_a_read_without_an_answer_times_out() -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        node.on[Opcode.GET] = ignore
-        with pytest.raises(fastkv.Timeout):
-            await kv.get("k", timeout=0.05)
+async def test_a_read_without_an_answer_times_out(node: Relay, kv: AsyncClient) -> None:
+    node.on[Opcode.GET] = ignore
+    with pytest.raises(fastkv.Timeout):
+        await kv.get("k", timeout=0.05)
 
 
-async def test_a_sent_write_without_an_answer_is_unknown_at_the_deadline(clock: Clock) -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        await kv.put("k", "u")      # connected, and with a session
-        node.requests.clear()
-        node.on[Opcode.PUT] = ignore
-        with pytest.raises(fastkv.OutcomeUnknown):
-            await clock.run_out(kv.put("k", "v", timeout=0.5), after=node.until_received(Opcode.PUT))
-        assert len(node.received(Opcode.PUT)) == 1
-
-
-async def test_a_write_that_never_left_the_queue_is_not_done() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
+async def test_a_write_that_never_left_the_queue_is_not_done(node: Relay) -> None:
+    async with AsyncClient(node.address, max_in_flight=1) as kv:
         node.on[Opcode.GET] = ignore
         read = asyncio.ensure_future(kv.get("k", timeout=60))
         await node.until_received(Opcode.GET)
@@ -220,41 +170,39 @@ async def test_a_write_that_never_left_the_queue_is_not_done() -> None:
         await asyncio.wait([read])
 
 
-async def test_a_write_held_back_by_a_full_connection_is_not_done(clock: Clock) -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        await kv.put("k", "v")      # opens the session
-        link, connection = node.links[0], kv._cluster._current
-        assert connection is not None
-        link.transport.pause_reading()
-        value = bytes(60_000)
-        # These fill the kernel's buffers and the transport's; what comes after is held back by the client itself.
-        held = [asyncio.ensure_future(kv.put(f"k{i}", value, timeout=60)) for i in range(200)]
-        await until(lambda: connection._writing_paused)
-        with pytest.raises(fastkv.Timeout):
-            await clock.run_out(kv.put("last", "v", timeout=0.05))
-        link.transport.resume_reading()
-        await asyncio.gather(*held)
-        assert b"last" not in node.state.records
+async def test_a_write_held_back_by_a_full_connection_is_not_done(node: Relay, kv: AsyncClient, clock: Clock) -> None:
+    await kv.put("k", "v")      # opens the session
+    link, connection = node.links[0], kv._cluster._current
+    assert connection is not None
+    link.transport.pause_reading()
+    value = bytes(60_000)
+    # These fill the kernel's buffers and the transport's; what comes after is held back by the client itself.
+    held = [asyncio.ensure_future(kv.put(f"k{i}", value, timeout=60)) for i in range(200)]
+    await until(lambda: connection._writing_paused)
+    with pytest.raises(fastkv.Timeout):
+        await clock.run_out(kv.put("last", "v", timeout=0.05))
+    link.transport.resume_reading()
+    await asyncio.gather(*held)
+    assert b"last" not in node.stored()
 
 
-async def test_a_late_answer_is_ignored(clock: Clock) -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        late: list[Request] = []
-        node.on[Opcode.GET] = late.append
-        with pytest.raises(fastkv.Timeout):
-            await clock.run_out(kv.get("a", timeout=0.5), after=node.until_received(Opcode.GET))
-        del node.on[Opcode.GET]
-        late[0].serve()
-        await kv.put("b", "w")
-        assert (await kv.get("b")).text == "w"
-        assert len(node.links) == 1
+async def test_a_late_answer_is_ignored(node: Relay, kv: AsyncClient, clock: Clock) -> None:
+    late: list[Request] = []
+    node.on[Opcode.GET] = late.append
+    with pytest.raises(fastkv.Timeout):
+        await clock.run_out(kv.get("a", timeout=0.5), after=node.until_received(Opcode.GET))
+    del node.on[Opcode.GET]
+    late[0].serve()
+    await kv.put("b", "w")
+    assert (await kv.get("b")).text == "w"
+    assert len(node.links) == 1
 
 
 # -- cancelling --------------------------------------------------------------------------------------------------------
 
 
-async def test_a_cancelled_request_frees_its_slot_and_its_reply_is_discarded() -> None:
-    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
+async def test_a_cancelled_request_frees_its_slot_and_its_reply_is_discarded(node: Relay) -> None:
+    async with AsyncClient(node.address, max_in_flight=1) as kv:
         await kv.put("a", "wrong")
         held: list[Request] = []
         node.on[Opcode.GET] = held.append
@@ -271,14 +219,13 @@ async def test_a_cancelled_request_frees_its_slot_and_its_reply_is_discarded() -
         assert (await second).value is None
 
 
-async def test_a_write_cancelled_in_the_same_iteration_is_never_sent() -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        put = asyncio.ensure_future(kv.put("k", "v"))
-        asyncio.get_running_loop().call_soon(put.cancel)
-        with pytest.raises(asyncio.CancelledError):
-            await put
-        assert (await kv.get("k")).value is None
-        assert not node.received(Opcode.PUT)
+async def test_a_write_cancelled_in_the_same_iteration_is_never_sent(node: Relay, kv: AsyncClient) -> None:
+    put = asyncio.ensure_future(kv.put("k", "v"))
+    asyncio.get_running_loop().call_soon(put.cancel)
+    with pytest.raises(asyncio.CancelledError):
+        await put
+    assert (await kv.get("k")).value is None
+    assert not node.received(Opcode.PUT)
 
 
 # -- HELLO -------------------------------------------------------------------------------------------------------------
@@ -294,41 +241,37 @@ async def test_a_write_cancelled_in_the_same_iteration_is_never_sent() -> None:
 )
 @pytest.mark.parametrize("opcode", [Opcode.HELLO, Opcode.ERROR])
 async def test_a_refused_hello_is_raised_immediately(
-    opcode: Opcode, status: Status, error: type[fastkv.FastKVError]
+    node: Relay, opcode: Opcode, status: Status, error: type[fastkv.FastKVError]
 ) -> None:
-    async with FakeNode() as node:
+    def reject(request: Request) -> None:
+        request_id = request.id if opcode == Opcode.HELLO else 0
+        request.link.write(encode_frame(opcode, FrameFlag.RESPONSE, status, request_id, b"go away"))
+        request.link.transport.close()
 
-        def refuse(request: Request) -> None:
-            request_id = request.id if opcode == Opcode.HELLO else 0
-            request.link.write(encode_frame(opcode, FrameFlag.RESPONSE, status, request_id, b"go away"))
-            request.link.transport.close()
-
-        node.on[Opcode.HELLO] = refuse
-        with pytest.raises(error, match="go away"):
-            async with AsyncClient(node.address):
-                pass
+    node.on[Opcode.HELLO] = reject
+    with pytest.raises(error, match="go away"):
+        async with AsyncClient(node.address):
+            pass
 
 
-async def test_one_node_that_refuses_us_does_not_hide_one_that_does_not() -> None:
-    async with FakeNode("node-1") as refusing, FakeNode("node-2") as willing:
-        refusing.on[Opcode.HELLO] = lambda request: request.reply(Status.WRONG_CLUSTER, b"other")
-        for _ in range(5):
-            async with AsyncClient([refusing.address, willing.address]) as kv:
-                assert await kv.put("k", "v")
+async def test_one_node_that_refuses_us_does_not_hide_one_that_does_not(first: Relay, second: Relay) -> None:
+    first.on[Opcode.HELLO] = refuse(Status.WRONG_CLUSTER, b"other")
+    for _ in range(5):
+        async with AsyncClient([first.address, second.address]) as kv:
+            assert await kv.put("k", "v")
 
 
-async def test_a_node_that_accepts_and_never_replies_is_skipped(clock: Clock) -> None:
-    async with FakeNode("node-1") as mute, FakeNode("node-2") as node:
-        mute.on[Opcode.HELLO] = ignore
-        kv = AsyncClient([mute.address, node.address])
-        put = asyncio.ensure_future(kv.put("k", "v"))
-        await clock.advance(STAGGER_S + 0.01)       # both nodes are dialled, in either order
-        assert await put == 1
-        await kv.close()
-        kv = AsyncClient(mute.address)
-        with pytest.raises(fastkv.Unavailable, match=r"timed out after|TimeoutError"):
-            await clock.run_out(kv.connect())
-        await kv.close()
+async def test_a_node_that_accepts_and_never_replies_is_skipped(first: Relay, second: Relay, clock: Clock) -> None:
+    second.on[Opcode.HELLO] = ignore
+    kv = AsyncClient([second.address, first.address])
+    put = asyncio.ensure_future(kv.put("k", "v"))
+    await clock.advance(STAGGER_S + 0.01)       # both nodes are dialled, in either order
+    assert await put == second.base + 1
+    await kv.close()
+    kv = AsyncClient(second.address)
+    with pytest.raises(fastkv.Unavailable, match=r"timed out after|TimeoutError"):
+        await clock.run_out(kv.connect())
+    await kv.close()
 
 
 # -- bytes that are not of the protocol --------------------------------------------------------------------------------
@@ -344,33 +287,30 @@ GARBAGE = {
 
 
 @pytest.mark.parametrize("garbage", GARBAGE.values(), ids=GARBAGE.keys())
-async def test_garbage_ends_the_connection_and_nothing_else(garbage: bytes) -> None:
-    async with FakeNode() as node:
-        kv = AsyncClient(node.address, follow_leader=False, exactly_once=False)
-        node.on[Opcode.PUT] = lambda request: request.link.write(garbage)
-        with pytest.raises(fastkv.OutcomeUnknown):
-            await kv.put("k", "v")
-        assert (await kv.get("k")).value is None  # on a new connection
-        await kv.close()
+async def test_garbage_ends_the_connection_and_nothing_else(node: Relay, garbage: bytes) -> None:
+    kv = AsyncClient(node.address, follow_leader=False, exactly_once=False)
+    node.on[Opcode.PUT] = lambda request: request.link.write(garbage)
+    with pytest.raises(fastkv.OutcomeUnknown):
+        await kv.put("k", "v")
+    assert (await kv.get("k")).value is None  # on a new connection
+    await kv.close()
 
 
 @pytest.mark.parametrize("body", [b"", b"short", bytes(15)])
-async def test_an_answer_whose_body_is_wrong_is_a_protocol_error(body: bytes) -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        for opcode in (Opcode.PUT, Opcode.GET, Opcode.SCAN, Opcode.STATUS):
-            node.on[opcode] = lambda request: request.reply(Status.OK, body)
-        with pytest.raises(fastkv.ProtocolError):
-            await kv.put("k", "v")
-        with pytest.raises(fastkv.ProtocolError):
-            await kv.get("k")
-        with pytest.raises(fastkv.ProtocolError):
-            await kv.scan().next_page()
-        with pytest.raises(fastkv.ProtocolError):
-            await kv.status()
+async def test_an_answer_whose_body_is_wrong_is_a_protocol_error(node: Relay, kv: AsyncClient, body: bytes) -> None:
+    for opcode in (Opcode.PUT, Opcode.GET, Opcode.SCAN, Opcode.STATUS):
+        node.on[opcode] = lambda request: request.reply(Status.OK, body)
+    with pytest.raises(fastkv.ProtocolError):
+        await kv.put("k", "v")
+    with pytest.raises(fastkv.ProtocolError):
+        await kv.get("k")
+    with pytest.raises(fastkv.ProtocolError):
+        await kv.scan().next_page()
+    with pytest.raises(fastkv.ProtocolError):
+        await kv.status()
 
 
-async def test_an_unknown_status_is_a_protocol_error() -> None:
-    async with FakeNode() as node, AsyncClient(node.address) as kv:
-        node.on[Opcode.GET] = lambda request: request.reply(999)
-        with pytest.raises(fastkv.ProtocolError, match="999"):
-            await kv.get("k")
+async def test_an_unknown_status_is_a_protocol_error(node: Relay, kv: AsyncClient) -> None:
+    node.on[Opcode.GET] = refuse(999, b"")
+    with pytest.raises(fastkv.ProtocolError, match="999"):
+        await kv.get("k")

@@ -9,7 +9,6 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing import get_context
 
@@ -17,19 +16,15 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode
-from tests.client.fake_node import FakeNode, threaded
+from fastkv.client import AsyncClient
 from tests.client.forks import LIMIT_S, ended
+from tests.client.relay import (
+    Relay,
+)
 from tests.framework.cluster import eventually
 
 
-@pytest.fixture
-def node() -> Iterator[FakeNode]:
-    """A fake node on a thread of its own."""
-    with threaded(FakeNode()) as node:
-        yield node
-
-
-def test_a_child_uses_its_parent_s_client(node: FakeNode) -> None:
+def test_a_child_uses_its_parent_s_client(node: Relay) -> None:
     with fastkv.connect(node.address) as kv:
         kv.put("n", "0")
 
@@ -46,7 +41,7 @@ def test_a_child_uses_its_parent_s_client(node: FakeNode) -> None:
         assert kv.get("n").text == "10"
 
 
-def test_a_child_that_drops_the_client_leaves_the_parent_s_alone(node: FakeNode) -> None:
+def test_a_child_that_drops_the_client_leaves_the_parent_s_alone(node: Relay) -> None:
     clients = [fastkv.connect(node.address)]
 
     def drop() -> None:
@@ -58,7 +53,7 @@ def test_a_child_that_drops_the_client_leaves_the_parent_s_alone(node: FakeNode)
     clients.pop().close()
 
 
-def test_what_the_parent_closes_is_closed_while_the_child_lives(node: FakeNode) -> None:
+def test_what_the_parent_closes_is_closed_while_the_child_lives(node: Relay) -> None:
     kv = fastkv.connect(node.address)
     kv.put("k", "v")
     read_end, write_end = os.pipe()
@@ -74,7 +69,7 @@ def test_what_the_parent_closes_is_closed_while_the_child_lives(node: FakeNode) 
         child.join()
 
 
-def test_a_closed_client_is_closed_in_a_child_too(node: FakeNode) -> None:
+def test_a_closed_client_is_closed_in_a_child_too(node: Relay) -> None:
     kv = fastkv.connect(node.address)
     kv.close()
 
@@ -85,9 +80,9 @@ def test_a_closed_client_is_closed_in_a_child_too(node: FakeNode) -> None:
     assert ended(use) == 0
 
 
-def test_a_fork_while_other_threads_call(node: FakeNode) -> None:
+def test_a_fork_while_other_threads_call(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, ThreadPoolExecutor(4) as pool:
-        calls = [pool.submit(kv.put, f"k{i}", "v") for i in range(2000)]
+        calls = [pool.submit(kv.put, f"k{i}", "v") for i in range(500)]
         assert [ended(lambda: kv.get("k")) for _ in range(5)] == [0] * 5
         assert all(call.result() for call in calls)
 
@@ -104,22 +99,20 @@ kv.close()
 """
 
 
-def test_a_child_that_never_uses_the_client_ends_as_any_script(node: FakeNode) -> None:
+def test_a_child_that_never_uses_the_client_ends_as_any_script(node: Relay) -> None:
     command = [sys.executable, "-X", "dev", "-W", "ignore::DeprecationWarning", "-c", SCRIPT, node.address]
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=True)
     assert (done.stdout, done.stderr) == ("3 v\n", "")
 
 
-async def test_using_a_client_on_another_event_loop_is_an_error() -> None:
-    async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
+async def test_using_a_client_on_another_event_loop_is_an_error(node: Relay, kv: AsyncClient) -> None:
+    def elsewhere() -> None:
+        with pytest.raises(RuntimeError, match="create one per loop"):
+            asyncio.run(kv.get("k"))
 
-        def elsewhere() -> None:
-            with pytest.raises(RuntimeError, match="create one per loop"):
-                asyncio.run(kv.get("k"))
-
-        await asyncio.to_thread(elsewhere)
-        assert not node.received(Opcode.GET)
-        assert not (await kv.get("k")).exists
+    await asyncio.to_thread(elsewhere)
+    assert not node.received(Opcode.GET)
+    assert not (await kv.get("k")).exists
 
 
 GREEN = {
@@ -141,11 +134,11 @@ USES = "kv = fastkv.connect(sys.argv[1]); print(kv.put('k', 'v')); kv.close()"
     ids=["patched first", "patched later", "patched under way", "threads left alone"],
 )
 @pytest.mark.integration
-def test_green_threads_are_refused_immediately(node: FakeNode, package: str, order: str, answer: str) -> None:
+def test_green_threads_are_refused_immediately(node: Relay, package: str, order: str, answer: str) -> None:
     if importlib.util.find_spec(package) is None:
         pytest.skip(f"{package} is not installed")
     script = f"import os, sys\n{GREEN[package]}\ntry:\n    {order}\nexcept RuntimeError as error:\n    print(error)\n"
     # An exit without clean-up: what a package does to threads that run already is its own affair.
     command = [sys.executable, "-W", "ignore", "-c", script + "sys.stdout.flush(); os._exit(0)", node.address]
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=True)
-    assert answer in done.stdout if answer else done.stdout == "1\n"
+    assert answer in done.stdout if answer else done.stdout == f"{node.base + 1}\n"

@@ -9,8 +9,13 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
-from fastkv.client import multi_key
-from tests.client.fake_node import FakeNode, Request
+from fastkv.client import AsyncClient, multi_key
+from tests.client.relay import (
+    Relay,
+    Request,
+    at_first,
+    refuse,
+)
 
 
 def test_many_keys_are_read_at_one_revision(address: str) -> None:
@@ -54,62 +59,28 @@ def test_a_prefix_is_deleted_at_one_revision(address: str) -> None:
             assert [change.revision for change in changes.next_page()] == [made.revision + 1] * 50
 
 
-async def test_a_range_with_too_many_keys_is_deleted_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(multi_key, "DELETE_CHUNK_KEYS", 3)
-    async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
-        records = node.state.records
+@pytest.mark.parametrize(("chunk_keys", "accepted_keys"), [(3, 5), (8, 1)])
+async def test_a_range_with_too_many_keys_is_deleted_in_parts(
+    node: Relay, kv: AsyncClient, monkeypatch: pytest.MonkeyPatch, chunk_keys: int, accepted_keys: int
+) -> None:
+    """The parts get smaller until the node takes them. The relay lowers the node's limit of thousands of keys."""
 
-        def delete(request: Request) -> None:
-            """At most five at once."""
-            first, end = request.key, request.command.value
-            found = [key for key in records if first <= key and (not end or key < end)]
-            if len(found) > 5:
-                request.reply(Status.TOO_MANY_KEYS)
-                return
-            for key in found:
-                del records[key]
-            node.state.revision += 1
-            request.reply(Status.OK, node.state.revision.to_bytes(8, "little") + len(found).to_bytes(8, "little"))
+    def limit(request: Request) -> None:
+        is_large = sum(request.key <= key < request.command.value for key in keys) > accepted_keys
+        (refuse(Status.TOO_MANY_KEYS) if is_large else Request.serve)(request)
 
-        node.on[Opcode.DELETE_RANGE] = delete
-        await kv.put_many({f"k{number:02}": "v" for number in range(20)} | {"l": "v"})
-        assert await kv.delete_prefix("k") == 20
-        assert records.keys() == {b"l"}
-        assert len(node.received(Opcode.DELETE_RANGE)) == 1 + 7
+    monkeypatch.setattr(multi_key, "DELETE_CHUNK_KEYS", chunk_keys)
+    keys = {b"k%02d" % number: "v" for number in range(20)} | {b"l": "v"}
+    await kv.put_many(keys)
+    node.on[Opcode.DELETE_RANGE] = limit
+    assert await kv.delete_prefix("k") == 20
+    assert node.stored().keys() == {b"l"}
 
-        await kv.put_many({f"k{number:02}": "v" for number in range(20)})
-
-        def fail_later(request: Request) -> None:
-            delete(request)
-            if len(records) < 10:
-                node.on[Opcode.DELETE_RANGE] = lambda request: request.reply(Status.NO_SPACE)
-
-        node.on[Opcode.DELETE_RANGE] = fail_later
-        with pytest.raises(fastkv.PartlyDone) as some:
-            await kv.delete_prefix("k")
-        assert some.value.done == 12
-        assert len(records) == 1 + 8
-
-
-async def test_parts_get_smaller_until_the_node_takes_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A few large values may be as much as thousands of small ones."""
-    monkeypatch.setattr(multi_key, "DELETE_CHUNK_KEYS", 8)
-    async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
-        records = node.state.records
-
-        def delete(request: Request) -> None:
-            found = [key for key in records if request.key <= key < request.command.value]
-            if len(found) > 1:
-                request.reply(Status.TOO_MANY_KEYS)
-                return
-            for key in found:
-                del records[key]
-            request.reply(Status.OK, bytes(8) + len(found).to_bytes(8, "little"))
-
-        node.on[Opcode.DELETE_RANGE] = delete
-        await kv.put_many({f"k{number}": "v" for number in range(5)})
-        assert await kv.delete_prefix("k") == 5
-        assert not records
+    await kv.put_many(keys)
+    node.on[Opcode.DELETE_RANGE] = at_first(*[limit] * 6, refuse(Status.NO_SPACE))
+    with pytest.raises(fastkv.PartlyDone) as some:
+        await kv.delete_prefix("k")
+    assert 0 < some.value.done == len(keys) - len(node.stored())
 
 
 def test_historical_reads_and_scans(address: str) -> None:

@@ -21,17 +21,22 @@ from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
 from fastkv.wire.client import encode_get
-from tests.client.fake_node import FakeNode, Request, State
+from tests.client.clock import until
+from tests.client.relay import (
+    Relay,
+    Request,
+    ignore,
+)
 
 GET, PUT = encode_get(b"k"), b"\1\0\0\0k"
 
 
-def client(*nodes: FakeNode, limit_s: float = 3600.0) -> Cluster:
+def client(*nodes: Relay, limit_s: float = 3600.0) -> Cluster:
     endpoints = parse_endpoints([node.address for node in nodes])
     return Cluster(endpoints, Settings(answer_limit_s=limit_s, follow_leader=False))
 
 
-async def connected_to(node: FakeNode, *others: FakeNode, limit_s: float = 3600.0) -> Cluster:
+async def connected_to(node: Relay, *others: Relay, limit_s: float = 3600.0) -> Cluster:
     """A client of all, which is connected to the first one."""
     cluster = client(node, *others, limit_s=limit_s)
     cluster._endpoints = cluster._endpoints[:1]
@@ -40,83 +45,73 @@ async def connected_to(node: FakeNode, *others: FakeNode, limit_s: float = 3600.
     return cluster
 
 
-async def enough(cluster: Cluster, node: FakeNode, opcode: int) -> None:
+async def enough(cluster: Cluster, node: Relay, opcode: int) -> None:
     """The node has been asked, and has been silent for too long."""
-    await node.state.until(lambda: node.received(opcode))
+    await until(lambda: node.received(opcode))
     assert cluster._current is not None
     cluster._current._give_up()
 
 
-async def test_a_read_fails_over_when_the_node_only_answers_pings() -> None:
-    async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
-        held: list[Request] = []
-        silent.on[Opcode.GET] = held.append
-        cluster = await connected_to(silent, other)
-        read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
-        await enough(cluster, silent, Opcode.GET)
-        assert (await read).status == Status.KEY_NOT_FOUND
-        assert len(held) == len(other.received(Opcode.GET)) == 1
-        await cluster.request(Opcode.GET, GET, writes=False)
-        assert len(held) == 1, "it is not asked again while the other one answers"
-        await cluster.close()
+async def test_a_read_fails_over_when_the_node_only_answers_pings(first: Relay, second: Relay) -> None:
+    held: list[Request] = []
+    first.on[Opcode.GET] = held.append
+    cluster = await connected_to(first, second)
+    read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
+    await enough(cluster, first, Opcode.GET)
+    assert (await read).status == Status.KEY_NOT_FOUND
+    assert len(held) == len(second.received(Opcode.GET)) == 1
+    await cluster.request(Opcode.GET, GET, writes=False)
+    assert len(held) == 1, "it is not asked again while the other one answers"
+    await cluster.close()
 
 
-async def test_failover_is_automatic() -> None:
-    async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
-        silent.on[Opcode.GET] = lambda request: None
-        cluster = await connected_to(silent, other, limit_s=0.1)
-        reply = await cluster.request(Opcode.GET, GET, writes=False, timeout_s=60)
-        assert reply.status == Status.KEY_NOT_FOUND
-        await cluster.close()
+async def test_failover_is_automatic(first: Relay, second: Relay) -> None:
+    first.on[Opcode.GET] = ignore
+    cluster = await connected_to(first, second, limit_s=0.1)
+    reply = await cluster.request(Opcode.GET, GET, writes=False, timeout_s=60)
+    assert reply.status == Status.KEY_NOT_FOUND
+    await cluster.close()
 
 
-async def test_a_write_of_a_session_is_sent_to_another_node_and_done_once() -> None:
-    async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
-        cluster = await connected_to(silent, other)
-
-        def do_and_say_nothing(request: Request) -> None:
-            silent.serve(request)
-
-        silent.on[Opcode.PUT] = do_and_say_nothing
-        kv = AsyncClient(silent.address)
-        kv._cluster, kv._sessions = cluster, Sessions(cluster)
-        write = asyncio.ensure_future(kv.put("k", "v"))
-        await enough(cluster, silent, Opcode.PUT)
-        assert await write == 1
-        assert len(silent.received(Opcode.PUT)) == len(other.received(Opcode.PUT)) == 1
-        assert state.revision == 1
-        await kv.close()
+async def test_a_write_of_a_session_is_sent_to_another_node_and_done_once(first: Relay, second: Relay) -> None:
+    cluster = await connected_to(first, second)
+    first.on[Opcode.PUT] = Request.execute
+    kv = AsyncClient(first.address)
+    kv._cluster, kv._sessions = cluster, Sessions(cluster)
+    write = asyncio.ensure_future(kv.put("k", "v"))
+    await enough(cluster, first, Opcode.PUT)
+    assert await write == first.base + 1
+    assert len(first.received(Opcode.PUT)) == len(second.received(Opcode.PUT)) == 1
+    assert first.changes == 1
+    await kv.close()
 
 
-async def test_a_write_that_must_not_be_resent_keeps_waiting() -> None:
-    async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
-        state.leader = silent
-        held: list[Request] = []
-        silent.on[Opcode.PUT] = silent.on[Opcode.GET] = held.append
-        cluster = await connected_to(silent, other)
-        write = asyncio.ensure_future(cluster.request(Opcode.PUT, PUT, writes=True))
-        read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
-        await silent.state.until(lambda: silent.received(Opcode.PUT))
-        await enough(cluster, silent, Opcode.GET)
-        await read
-        assert not write.done()
-        next(request for request in held if request.opcode == Opcode.PUT).reply(Status.OK, bytes(8))
-        assert (await write).status == Status.OK
-        assert other.received(Opcode.PUT) == []
-        await cluster.close()
+async def test_a_write_that_must_not_be_resent_keeps_waiting(first: Relay, second: Relay) -> None:
+    held: list[Request] = []
+    first.on[Opcode.PUT] = first.on[Opcode.GET] = held.append
+    cluster = await connected_to(first, second)
+    write = asyncio.ensure_future(cluster.request(Opcode.PUT, PUT, writes=True))
+    read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
+    await until(lambda: first.received(Opcode.PUT))
+    await enough(cluster, first, Opcode.GET)
+    await read
+    assert not write.done()
+    next(request for request in held if request.opcode == Opcode.PUT).serve()
+    assert (await write).status == Status.OK
+    assert second.received(Opcode.PUT) == []
+    await cluster.close()
 
 
-async def test_the_only_node_that_is_known_is_not_left() -> None:
-    async with FakeNode() as node:
-        held: list[Request] = []
-        node.on[Opcode.GET] = held.append
-        cluster = client(node)
-        read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
-        await enough(cluster, node, Opcode.GET)
-        assert len(held) == len(node.links) == 1
-        held[0].serve()
-        assert (await read).status == Status.KEY_NOT_FOUND
-        await cluster.close()
+async def test_the_only_node_that_is_known_is_not_left(node: Relay) -> None:
+    held: list[Request] = []
+    node.on[Opcode.GET] = held.append
+    cluster = client(node)
+    read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
+    await enough(cluster, node, Opcode.GET)
+    assert len(held) == len(node.links) == 1
+    held[0].serve()
+    assert (await read).status == Status.KEY_NOT_FOUND
+    await cluster.close()
 
 
 # -- when it is enough -------------------------------------------------------------------------------------------------

@@ -16,38 +16,33 @@ import pytest
 import fastkv
 from fastkv._core.codes import Opcode
 from fastkv.client.loop_thread import LoopThread
-from tests.client.fake_node import FakeNode, threaded
-
-
-@pytest.fixture
-def node() -> Iterator[FakeNode]:
-    """A fake node on a thread of its own."""
-    with threaded(FakeNode()) as node:
-        yield node
+from tests.client.relay import (
+    Relay,
+    cut,
+)
 
 
 def client_threads() -> list[threading.Thread]:
     return [thread for thread in threading.enumerate() if thread.name == "fastkv-client"]
 
 
-def test_the_example_of_the_documentation(node: FakeNode) -> None:
+def test_the_example_of_the_documentation(node: Relay) -> None:
     with fastkv.connect(node.address) as kv:
-        assert kv.put("user:john", "John Doe") == 1
+        assert kv.put("user:john", "John Doe") == node.base + 1
         assert kv.get("user:john").value == b"John Doe"
-        assert kv.put("a", b"1", if_revision=0) == 2
+        assert kv.put("a", b"1", if_revision=0) == node.base + 2
         with pytest.raises(fastkv.PreconditionFailed):
             kv.put("a", b"1", if_revision=0)
         assert [item.key for item in kv.scan(prefix="user:")] == [b"user:john"]
         assert kv.delete("a") is True
         assert kv.get("a").value is None
-        assert kv.status()["leader"] == {"id": node.id, "address": node.address}
+        assert kv.status()["leader"]["address"] == node.address
     assert not client_threads()
 
 
-def test_a_scan_fetches_pages_as_they_are_needed(node: FakeNode) -> None:
+def test_a_scan_fetches_pages_as_they_are_needed(node: Relay) -> None:
     with fastkv.connect(node.address) as kv:
-        for i in range(1500):
-            kv.put(f"k{i:04}", b"v")
+        kv.put_many({f"k{i:04}": b"v" for i in range(1500)})
         items = kv.scan(prefix="k")
         assert next(items).key == b"k0000"
         assert len(node.received(Opcode.SCAN)) == 1
@@ -55,21 +50,21 @@ def test_a_scan_fetches_pages_as_they_are_needed(node: FakeNode) -> None:
         assert len(node.received(Opcode.SCAN)) == 2
 
 
-def test_many_threads_share_one_client(node: FakeNode) -> None:
+def test_many_threads_share_one_client(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, ThreadPoolExecutor(8) as pool:
         revisions = list(pool.map(lambda i: kv.put(f"k{i}", b"v"), range(400)))
-        assert sorted(revisions) == list(range(1, 401))
+        assert sorted(revisions) == list(range(node.base + 1, node.base + 401))
         assert len(node.links) == 1
 
 
-def test_a_failed_connect_raises_and_leaves_no_thread(node: FakeNode) -> None:
-    node.on[Opcode.HELLO] = lambda request: request.link.cut()
+def test_a_failed_connect_raises_and_leaves_no_thread(node: Relay) -> None:
+    node.on[Opcode.HELLO] = cut
     with pytest.raises(fastkv.Unavailable):
         fastkv.connect(node.address, timeout=0.1)
     assert not client_threads()
 
 
-def test_after_close_calls_and_a_second_close_are_safe(node: FakeNode) -> None:
+def test_after_close_calls_and_a_second_close_are_safe(node: Relay) -> None:
     kv = fastkv.connect(node.address)
     items = kv.scan()
     kv.close()
@@ -80,7 +75,7 @@ def test_after_close_calls_and_a_second_close_are_safe(node: FakeNode) -> None:
         next(items)
 
 
-def test_close_ends_a_call_of_another_thread(node: FakeNode) -> None:
+def test_close_ends_a_call_of_another_thread(node: Relay) -> None:
     kv = fastkv.connect(node.address)
     asked = threading.Event()
     node.on[Opcode.GET] = lambda request: asked.set()
@@ -92,7 +87,7 @@ def test_close_ends_a_call_of_another_thread(node: FakeNode) -> None:
             read.result()
 
 
-def test_an_unclosed_client_warns_and_shuts_down(node: FakeNode) -> None:
+def test_an_unclosed_client_warns_and_shuts_down(node: Relay) -> None:
     clients = [fastkv.connect(node.address)]
     with pytest.warns(ResourceWarning, match="not closed"):
         clients.clear()
@@ -108,7 +103,7 @@ def heeds_ctrl_c() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("heeds_ctrl_c")
-def test_ctrl_c_ends_the_waiting_and_leaves_the_client_usable(node: FakeNode) -> None:
+def test_ctrl_c_ends_the_waiting_and_leaves_the_client_usable(node: Relay) -> None:
     with fastkv.connect(node.address) as kv:
         main = threading.main_thread().ident
         assert main is not None
@@ -116,7 +111,7 @@ def test_ctrl_c_ends_the_waiting_and_leaves_the_client_usable(node: FakeNode) ->
         with pytest.raises(KeyboardInterrupt):
             kv.get("k")
         del node.on[Opcode.GET]
-        assert kv.put("k", "v") == 1
+        assert kv.put("k", "v") == node.base + 1
 
 
 @pytest.mark.usefixtures("heeds_ctrl_c")
@@ -136,10 +131,10 @@ def test_ctrl_c_ends_a_wait_that_the_signal_does_not_interrupt() -> None:
     assert not finished.is_set()
 
 
-def test_a_script_that_ends_without_close_ends(node: FakeNode) -> None:
+def test_a_script_that_ends_without_close_ends(node: Relay) -> None:
     script = f"import fastkv; kv = fastkv.connect({node.address!r}); print(kv.put('k', 'v'))"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=True)
-    assert done.stdout == "1\n"
+    assert done.stdout == f"{node.base + 1}\n"
     assert done.stderr == ""
 
 
@@ -157,7 +152,7 @@ def test_every_public_name_is_there() -> None:
         fastkv.nothing_like_it  # noqa: B018
 
 
-def test_ctrl_c_may_come_at_any_moment(node: FakeNode) -> None:
+def test_ctrl_c_may_come_at_any_moment(node: Relay) -> None:
     """It ends the call that waits, whatever Python is about to do, and the client works on."""
     rng, interrupted = random.Random(1), 0
 
@@ -177,5 +172,5 @@ def test_ctrl_c_may_come_at_any_moment(node: FakeNode) -> None:
         finally:
             signal.signal(signal.SIGALRM, before)
         assert interrupted > 100
-        assert kv.put("a", "b") == 1
+        assert kv.put("a", "b") == node.base + 1
     assert not client_threads()

@@ -8,23 +8,20 @@ import contextlib
 import pytest
 
 import fastkv
+from fastkv.client import AsyncClient
 from fastkv.client.time_limit import TimeLimit
-from tests.client.fake_node import FakeNode
-from tests.client.fake_watches import FakeWatches
 
 
-async def test_a_cancelled_task_can_wait_for_its_last_changes() -> None:
+async def test_a_cancelled_task_can_wait_for_its_last_changes(kv: AsyncClient) -> None:
     async def clean_up(watch: fastkv.Watch) -> list[fastkv.Change]:
         asyncio.current_task().cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
         return await watch.next_page(timeout=0.01)
 
-    async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
-        FakeWatches(node)
-        async with kv.watch(prefix="k") as watch:
-            task = asyncio.create_task(clean_up(watch))
-            await asyncio.wait([task])
+    async with kv.watch(prefix="k") as watch:
+        task = asyncio.create_task(clean_up(watch))
+        await asyncio.wait([task])
     assert not task.cancelled()
     assert task.result() == []
 

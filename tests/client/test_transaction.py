@@ -5,8 +5,14 @@ from __future__ import annotations
 import pytest
 
 import fastkv
-from fastkv._core.codes import FrameFlag, Opcode, Status
-from tests.client.fake_node import FakeNode
+from fastkv._core.codes import Opcode, Status
+from fastkv.client import AsyncClient
+from tests.client.relay import (
+    VALUE_LIMIT_BYTES,
+    Relay,
+    at_first,
+    lose_response,
+)
 
 
 def test_each_step_has_a_result(address: str) -> None:
@@ -137,19 +143,17 @@ async def test_the_wrong_kind_of_block_and_an_await_are_explained(address: str) 
             pass
 
 
-async def test_a_lost_result_is_reported_and_the_transaction_is_not_repeated() -> None:
-    async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
-        node.on[Opcode.TXN] = lambda request: request.reply(
-            Status.OK, (7).to_bytes(8, "little"), FrameFlag.RESULT_DROPPED
-        )
-        t = kv.txn()
-        t.put("k", "v")
-        with pytest.raises(fastkv.AnswerLost, match="7"):
-            await kv.commit(t)
-        with pytest.raises(RuntimeError, match="revision 7"):
-            await kv.commit(t)
-        node.on[Opcode.TXN] = lambda request: request.reply(Status.OK, bytes(16) + b"garbage")
-        t = kv.txn()
-        t.get("k")
-        with pytest.raises(fastkv.ProtocolError, match="invalid transaction response"):
-            await kv.commit(t)
+async def test_a_lost_result_is_reported_and_the_transaction_is_not_repeated(node: Relay, kv: AsyncClient) -> None:
+    node.on[Opcode.TXN] = at_first(lose_response)
+    t = kv.txn()
+    t.put("k", bytes(VALUE_LIMIT_BYTES))
+    t.get("k")
+    with pytest.raises(fastkv.AnswerLost, match=str(node.base + 1)):
+        await kv.commit(t)
+    with pytest.raises(RuntimeError, match=f"revision {node.base + 1}"):
+        await kv.commit(t)
+    node.on[Opcode.TXN] = lambda request: request.reply(Status.OK, bytes(16) + b"garbage")
+    t = kv.txn()
+    t.get("k")
+    with pytest.raises(fastkv.ProtocolError, match="invalid transaction response"):
+        await kv.commit(t)

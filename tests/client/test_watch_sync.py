@@ -5,39 +5,24 @@ from __future__ import annotations
 import os
 import signal
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing import get_context
 
 import pytest
 
 import fastkv
-from fastkv._core.codes import Opcode
-from tests.client.fake_node import FakeNode, Request, threaded
-from tests.client.fake_watches import FakeWatches
+from fastkv.chaos.polling import eventually
+from tests.client.relay import (
+    Relay,
+)
 
 
-@pytest.fixture
-def node() -> Iterator[FakeNode]:
-    """A node on a thread of its own, which tells watchers of each PUT."""
-    node = FakeNode()
-    watches = FakeWatches(node)
-
-    def put(request: Request) -> None:
-        request.serve()
-        watches.change(**{request.key.decode(): request.command.value.decode()})
-
-    node.on[Opcode.PUT] = put
-    with threaded(node):
-        yield node
-
-
-def test_changes_come_by_the_page_and_in_order(node: FakeNode) -> None:
+def test_changes_come_by_the_page_and_in_order(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, kv.watch(prefix="k") as changes:
         for i in range(100):
             kv.put("k", str(i))
         assert [next(changes).text for _ in range(100)] == [str(i) for i in range(100)]
-        assert changes.revision == 100
+        assert changes.revision == node.base + 100
         assert changes.next_page(timeout=0.01) == []
         changes.close()
         assert list(changes) == []
@@ -48,7 +33,7 @@ def test_changes_come_by_the_page_and_in_order(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("name", ["take_over", "resume"])
-def test_go_on_accepts_the_parameter_names_of_earlier_releases(node: FakeNode, name: str) -> None:
+def test_go_on_accepts_the_parameter_names_of_earlier_releases(node: Relay, name: str) -> None:
     passed: list[fastkv.Watch] = []
     with fastkv.connect(node.address) as kv, kv.watch(prefix="k") as changes:
         changes.go_on(**{name: lambda watch: passed.append(watch) or watch})
@@ -56,18 +41,17 @@ def test_go_on_accepts_the_parameter_names_of_earlier_releases(node: FakeNode, n
         assert (len(passed), next(changes).text) == (1, "v")
 
 
-def test_each_change_goes_to_one_of_several_threads(node: FakeNode) -> None:
+def test_each_change_goes_to_one_of_several_threads(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, ThreadPoolExecutor(4) as pool:
         with kv.watch() as changes:
             taking = [pool.submit(lambda: [change.revision for change in changes]) for _ in range(4)]
-            seen = threading.Event()
             last = kv.put_many({f"k{i}": "v" for i in range(200)}).revision
-            while (changes.revision or 0) < last:
-                seen.wait(0.001)
-        assert sorted(revision for each in taking for revision in each.result()) == list(range(1, last + 1))
+            eventually(lambda: changes.revision == last)
+        taken = [revision for each in taking for revision in each.result()]
+        assert sorted(taken) == list(range(node.base + 1, last + 1))
 
 
-def test_ctrl_c_ends_the_wait_and_the_watch_continues(node: FakeNode) -> None:
+def test_ctrl_c_ends_the_wait_and_the_watch_continues(node: Relay) -> None:
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with fastkv.connect(node.address) as kv, kv.watch() as changes:
@@ -80,7 +64,7 @@ def test_ctrl_c_ends_the_wait_and_the_watch_continues(node: FakeNode) -> None:
         signal.signal(signal.SIGINT, before)
 
 
-def test_parent_and_child_both_resume_after_the_same_change(node: FakeNode) -> None:
+def test_parent_and_child_both_resume_after_the_same_change(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, kv.watch() as changes:
         for i in range(3):
             kv.put("k", str(i))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,7 +14,15 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.loadgen.workload import Workload
 from fastkv.loadgen import runner
-from tests.client.fake_node import FakeNode, Request, threaded
+from tests.client.relay import (
+    Relay,
+    Request,
+    cut,
+    ignore,
+    refuse,
+    threaded,
+)
+from tests.framework.cluster import running_cluster
 
 pytestmark = pytest.mark.long
 
@@ -22,40 +31,39 @@ NEVER_S = 3600.0
 
 
 @pytest.fixture
-def node() -> Iterator[FakeNode]:
-    """Yield a fake node that runs in its own thread."""
-    with threaded(FakeNode()) as node:
-        yield node
+def node(tmp_path: Path) -> Iterator[Relay]:
+    with running_cluster(tmp_path, 1, in_process=True) as cluster, threaded(Relay(cluster, *cluster, {})) as relay:
+        yield relay
 
 
 def puts() -> Workload:
     return Workload({"put": 1})
 
 
-def keys_of(node: FakeNode, opcode: int) -> Counter[bytes]:
+def keys_of(node: Relay, opcode: int) -> Counter[bytes]:
     return Counter(request.key for request in node.received(opcode))
 
 
 @pytest.mark.sample
-def test_fill_writes_every_key_once_with_a_unique_value(node: FakeNode) -> None:
+def test_fill_writes_every_key_once_with_a_unique_value(node: Relay) -> None:
     result = runner.fill(node.address, keys=500, value_bytes=64, connections=3, depth=7)
     assert (result["count"], result["ok"], result["errors"], result["lost"]) == (500, 500, {}, 0)
-    assert sorted(node.state.records) == [f"key-{i:012}".encode() for i in range(500)]
-    values = {record.value for record in node.state.records.values()}
+    assert sorted(node.stored()) == [f"key-{i:012}".encode() for i in range(500)]
+    values = set(node.stored().values())
     assert len(values) == 500
     assert {len(value) for value in values} == {64}
 
 
-def test_missing_keys_are_counted_separately(node: FakeNode) -> None:
+def test_missing_keys_are_counted_separately(node: Relay) -> None:
     runner.fill(node.address, keys=50)
     result = runner.run(node.address, Workload({"get": 1}, keys=100), connections=2, depth=4, count=1000)
-    gets = keys_of(node, Opcode.GET)
-    missing = sum(count for key, count in gets.items() if key not in node.state.records)
+    gets, stored = keys_of(node, Opcode.GET), node.stored()
+    missing = sum(count for key, count in gets.items() if key not in stored)
     assert (result["ok"], result["missing"]) == (1000 - missing, missing)
     assert 300 < missing < 700  # half of the keys, uniformly
 
 
-def test_mix_follows_its_ratio_and_seed(node: FakeNode) -> None:
+def test_mix_follows_its_ratio_and_seed(node: Relay) -> None:
     def run(seed: int) -> tuple[int, Counter[bytes]]:
         node.requests.clear()
         runner.run(node.address, Workload({"get": 0.9, "put": 0.1}, keys=64, seed=seed, value_bytes=0), count=1000)
@@ -69,7 +77,7 @@ def test_mix_follows_its_ratio_and_seed(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize(("connections", "depth"), [(1, 1), (1, 16), (5, 1), (4, 8)])
-def test_depth_requests_are_in_flight_on_every_connection(node: FakeNode, connections: int, depth: int) -> None:
+def test_depth_requests_are_in_flight_on_every_connection(node: Relay, connections: int, depth: int) -> None:
     held: list[Request] = []
     most = 0
 
@@ -89,14 +97,14 @@ def test_depth_requests_are_in_flight_on_every_connection(node: FakeNode, connec
     assert most == connections * depth
 
 
-def test_full_socket_buffer_is_waited_for(node: FakeNode) -> None:
+def test_full_socket_buffer_is_waited_for(node: Relay) -> None:
     # 256 values of 32 KiB exceed the socket buffer.
     result = runner.run(node.address, Workload({"put": 1}, value_bytes=32_000, keys=1000), depth=256, count=600)
     assert result["ok"] == 600
     assert all(len(request.body) == 4 + 16 + 32_000 for request in node.received(Opcode.PUT))
 
 
-def test_errors_are_counted_by_status(node: FakeNode) -> None:
+def test_errors_are_counted_by_status(node: Relay) -> None:
     statuses = [Status.NO_LEADER, Status.OVERLOADED, Status.OK, Status.OVERLOADED]
     node.on[Opcode.PUT] = lambda request: request.reply(statuses[len(node.received(Opcode.PUT)) % 4], b"12345678")
     result = runner.run(node.address, puts(), count=400)
@@ -105,12 +113,12 @@ def test_errors_are_counted_by_status(node: FakeNode) -> None:
     assert result["throughput"] == pytest.approx(100 / result["seconds"])
 
 
-def test_forwarded_responses_are_counted(node: FakeNode) -> None:
-    node.on[Opcode.PUT] = lambda request: request.serve(FrameFlag.FORWARDED)
-    assert runner.run(node.address, puts(), count=10)["forwarded"] == 10
+def test_forwarded_responses_are_counted(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, in_process=True) as cluster:
+        assert runner.run(cluster.followers()[0].endpoint, puts(), count=10)["forwarded"] == 10
 
 
-def test_disconnect_loses_in_flight_requests_and_ends_the_run(node: FakeNode) -> None:
+def test_disconnect_loses_in_flight_requests_and_ends_the_run(node: Relay) -> None:
     def cut_at_ten(request: Request) -> None:
         if len(node.received(Opcode.PUT)) == 10:
             request.link.cut()
@@ -132,19 +140,19 @@ def test_disconnect_loses_in_flight_requests_and_ends_the_run(node: FakeNode) ->
     ],
     ids=["no such request", "another kind", "no frame"],
 )
-def test_unexpected_response_closes_the_connection(node: FakeNode, garbage: bytes) -> None:
+def test_unexpected_response_closes_the_connection(node: Relay, garbage: bytes) -> None:
     node.on[Opcode.PUT] = lambda request: request.link.write(garbage)
     result = runner.run(node.address, puts(), count=10, max_seconds=60)
     assert result["ok"] == 0
     assert (result["lost"], result["unexpected"]) == (1, 1)
 
 
-def test_time_limit_ends_the_run(node: FakeNode) -> None:
+def test_time_limit_ends_the_run(node: Relay) -> None:
     result = runner.run(node.address, puts(), count=10**9, max_seconds=0.2)
     assert 0 < result["count"] == result["ok"] < 10**9
 
 
-def test_progress_callback_is_called_and_its_exception_ends_the_run(node: FakeNode) -> None:
+def test_progress_callback_is_called_and_its_exception_ends_the_run(node: Relay) -> None:
     reported: list[int] = []
     runner.run(node.address, puts(), count=10**9, max_seconds=1.0, on_progress=reported.append)
     assert reported
@@ -157,14 +165,14 @@ def test_progress_callback_is_called_and_its_exception_ends_the_run(node: FakeNo
         runner.run(node.address, puts(), count=10**9, max_seconds=30, on_progress=stop)
 
 
-def test_progress_callback_can_stop_the_run(node: FakeNode) -> None:
+def test_progress_callback_can_stop_the_run(node: Relay) -> None:
     result = runner.run(node.address, puts(), count=10**9, max_seconds=NEVER_S, on_progress=lambda done: done > 100)
     assert result["count"] == result["ok"] > 100
     assert result["unanswered"] == 0
 
 
-def test_rejected_hello_reports_the_server_message(node: FakeNode) -> None:
-    node.on[Opcode.HELLO] = lambda request: request.reply(Status.UNAUTHENTICATED, b"who are you?")
+def test_rejected_hello_reports_the_server_message(node: Relay) -> None:
+    node.on[Opcode.HELLO] = refuse(Status.UNAUTHENTICATED, b"who are you?")
     with pytest.raises(ConnectionError, match="who are you"):
         runner.run(node.address, puts(), count=1)
 
@@ -181,7 +189,7 @@ def test_rejected_hello_reports_the_server_message(node: FakeNode) -> None:
     ],
     ids=str,
 )
-def test_invalid_parameters_are_rejected(node: FakeNode, wrong: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected(node: Relay, wrong: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="must"):
         runner.run(node.address, puts(), **wrong)
     assert not node.received(Opcode.PUT)
@@ -190,7 +198,7 @@ def test_invalid_parameters_are_rejected(node: FakeNode, wrong: dict[str, Any]) 
 # -- mixes -------------------------------------------------------------------------------------------------------------
 
 
-def test_operations_are_counted_by_kind(node: FakeNode) -> None:
+def test_operations_are_counted_by_kind(node: Relay) -> None:
     runner.fill(node.address, keys=200)
     node.requests.clear()
     mix = Workload({"get": 2, "put": 1, "scan": 1, "insert": 1}, keys=200)
@@ -200,38 +208,36 @@ def test_operations_are_counted_by_kind(node: FakeNode) -> None:
     assert kinds["get"] == len(node.received(Opcode.GET))
     assert kinds["scan"] == len(node.received(Opcode.SCAN))
     assert kinds["put"] + kinds["insert"] == len(node.received(Opcode.PUT))
-    assert len(node.state.records) == 200 + kinds["insert"]
+    assert len(node.stored()) == 200 + kinds["insert"]
     slowest = max(output["latency_us"]["max"] for output in result["operations"].values())
     assert slowest == result["latency_us"]["max"] == result["curve_us"][-1][1]
 
 
-def test_modify_reads_a_key_and_then_writes_it(node: FakeNode) -> None:
+def test_modify_reads_a_key_and_then_writes_it(node: Relay) -> None:
     runner.fill(node.address, keys=20)
     node.requests.clear()
     result = runner.run(node.address, Workload({"modify": 1}, keys=20), connections=2, depth=2, count=100)
     assert (result["count"], result["operations"]["modify"]["count"]) == (100, 100)
     assert keys_of(node, Opcode.GET) == keys_of(node, Opcode.PUT)
-    assert len(node.requests) == 200
+    assert len(node.received(Opcode.PUT)) == 100
 
 
-def test_modify_does_not_write_after_a_failed_read(node: FakeNode) -> None:
-    node.on[Opcode.GET] = lambda request: request.reply(Status.NO_LEADER)
+def test_modify_does_not_write_after_a_failed_read(node: Relay) -> None:
+    node.on[Opcode.GET] = refuse(Status.NO_LEADER)
     result = runner.run(node.address, Workload({"modify": 1}), count=10)
     assert result["errors"] == {"NO_LEADER": 10}
     assert not node.received(Opcode.PUT)
 
 
-def test_connections_are_spread_over_the_endpoints() -> None:
-    with threaded(FakeNode()) as first, threaded(FakeNode()) as second:
-        runner.run(f"{first.address},{second.address}", puts(), connections=4, count=400)
-        for node in (first, second):
-            assert len({request.link for request in node.received(Opcode.PUT)}) == 2
+def test_connections_are_spread_over_the_endpoints(node: Relay) -> None:
+    assert runner.run(f"{node.address},{node.real.endpoint}", puts(), connections=4, count=400)["ok"] == 400
+    assert len({request.link for request in node.received(Opcode.PUT)}) == 2
 
 
 # -- open-loop loads ---------------------------------------------------------------------------------------------------
 
 
-def test_open_loop_sends_at_its_rate(node: FakeNode) -> None:
+def test_open_loop_sends_at_its_rate(node: Relay) -> None:
     result = runner.run(node.address, puts(), connections=3, depth=100, rate=500.0, count=10**6, max_seconds=2.0)
     due = result["ok"] + result["unsent"] + result["unanswered"]
     assert 850 < due < 1150
@@ -242,12 +248,12 @@ def test_open_loop_sends_at_its_rate(node: FakeNode) -> None:
     assert max(links.values()) - min(links.values()) < 100      # round-robin
 
 
-def test_open_loop_stops_at_its_count(node: FakeNode) -> None:
+def test_open_loop_stops_at_its_count(node: Relay) -> None:
     result = runner.run(node.address, puts(), depth=10, rate=2000.0, count=100, max_seconds=NEVER_S)
     assert result["count"] == result["ok"] == 100
 
 
-def test_open_loop_latency_includes_stalls(node: FakeNode) -> None:
+def test_open_loop_latency_includes_stalls(node: Relay) -> None:
     stall_s = 1.5
 
     def stall_once(request: Request) -> None:
@@ -271,8 +277,8 @@ def dict_of(curve: list[tuple[float, float]]) -> dict[float, float]:
     return dict(curve)
 
 
-def test_unsent_requests_are_counted(node: FakeNode) -> None:
-    node.on[Opcode.PUT] = lambda request: None
+def test_unsent_requests_are_counted(node: Relay) -> None:
+    node.on[Opcode.PUT] = ignore
     result = runner.run(
         node.address, puts(), depth=5, rate=1000.0, count=10**6, max_seconds=0.5,
         on_progress=lambda done: None,
@@ -281,8 +287,8 @@ def test_unsent_requests_are_counted(node: FakeNode) -> None:
     assert result["unsent"] > 350
 
 
-def test_open_loop_stops_when_its_last_connection_closes(node: FakeNode) -> None:
-    node.on[Opcode.PUT] = lambda request: request.link.cut()
+def test_open_loop_stops_when_its_last_connection_closes(node: Relay) -> None:
+    node.on[Opcode.PUT] = cut
     result = runner.run(node.address, puts(), connections=2, depth=2, rate=500.0, count=10**6, max_seconds=NEVER_S)
     assert result["ok"] == 0
     assert 2 <= result["lost"] <= 4

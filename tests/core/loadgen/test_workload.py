@@ -15,13 +15,12 @@ from fastkv._core.log.command import decode_command
 from fastkv.loadgen.runner import MIXES
 from fastkv.wire.client import decode_scan_request
 from fastkv.wire.transactions import encode_transaction, write_step
-from tests.client.fake_node import VALUE_LIMIT_BYTES
 
 pytestmark = pytest.mark.long
 
 
 def body_of(frame: bytes, opcode: int, request_id: int) -> bytes:
-    ((found, flags, status, request, body),) = FrameReader(VALUE_LIMIT_BYTES).feed(frame)
+    ((found, flags, status, request, body),) = FrameReader(len(frame)).feed(frame)
     assert (found, flags, status, request) == (opcode, 0, 0, request_id)
     return body
 
