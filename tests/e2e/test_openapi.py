@@ -47,7 +47,7 @@ schema = schemathesis.openapi.from_path(
 )
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="module", params=["node"])        # without a parameter, all operations get the same test ID
 def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """A single node, which waits for no other; and a patient one, so that a busy machine costs no answer."""
     with running_cluster(tmp_path_factory.mktemp("node"), 1, extra=PATIENT) as (node,):
