@@ -1,4 +1,4 @@
-"""Free port ranges, and the `fastkv` command as a process with real or fake nodes."""
+"""Free port ranges, the `fastkv` command as a process, and nodes for it."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
+from fastkv.client import Client, connect
 from tests.framework.cluster import Node, running_cluster
+from tests.framework.in_process import InProcessNode, running_node
 
 ROOT = Path(__file__).parent.parent.parent
-DRIVE = Path(__file__).parent / "local_cluster" / "fake_node_cli.py"
 LIMIT_S = 60.0
 
 
@@ -73,11 +74,10 @@ class Running:
 
 
 class Fastkv:
-    """Runs `fastkv` commands in one directory and on its own ports, with real or fake nodes."""
+    """Runs `fastkv` commands in one directory and on its own ports."""
 
-    def __init__(self, directory: Path, program: tuple[str, ...]) -> None:
+    def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.program = program
         self.data = directory / "data"
         self.base = free_range(10)
         self.ports = ("--base-raft-port", str(self.base), "--base-http-port", str(self.base + 5))
@@ -86,7 +86,7 @@ class Fastkv:
     def open(self, *arguments: str, **environ: str) -> subprocess.Popen[str]:
         process = subprocess.Popen(
             # Restore the signal handling of a terminal: under nohup, for example, SIGHUP would be ignored.
-            ["env", "--default-signal=INT,HUP", sys.executable, *self.program, *arguments],
+            ["env", "--default-signal=INT,HUP", sys.executable, "-m", "fastkv", *arguments],
             cwd=self.directory,
             env={**os.environ, "PYTHONPATH": str(ROOT), **environ},
             stdin=subprocess.DEVNULL,
@@ -118,17 +118,8 @@ class Fastkv:
 
 
 @pytest.fixture
-def fastkv(tmp_path: Path) -> Iterator[Fastkv]:
-    """Provide `fastkv` with fake nodes."""
-    command = Fastkv(tmp_path, (str(DRIVE),))
-    yield command
-    command.close()
-
-
-@pytest.fixture
-def real_fastkv(tmp_path: Path) -> Iterator[Fastkv]:
-    """Provide `fastkv` with real nodes."""
-    command = Fastkv(tmp_path, ("-m", "fastkv"))
+def fastkv_cli(tmp_path: Path) -> Iterator[Fastkv]:
+    command = Fastkv(tmp_path)
     yield command
     command.close()
 
@@ -144,3 +135,17 @@ def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 def one_node(shared_node: Node) -> str:
     """Return the endpoint of the shared node."""
     return shared_node.endpoint
+
+
+@pytest.fixture
+def own_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[InProcessNode]:
+    """Start an in-process node, which commands use by default."""
+    with running_node(tmp_path) as node:
+        monkeypatch.setenv("FASTKV_ENDPOINTS", node.endpoint)
+        yield node
+
+
+@pytest.fixture
+def store(own_node: InProcessNode) -> Iterator[Client]:
+    with connect(own_node.endpoint, timeout=LIMIT_S) as client:
+        yield client

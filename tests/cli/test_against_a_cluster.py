@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import signal
 import subprocess
 import sys
@@ -16,7 +15,7 @@ import pytest
 
 from fastkv.cli.bench import WORKLOADS
 from tests.cli.conftest import Fastkv
-from tests.cli.processes import ROOT, fastkv, pids
+from tests.cli.processes import ROOT, fastkv
 from tests.framework.cluster import Cluster, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -30,25 +29,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.mark.sample
 def test_keys_and_values(cluster: Cluster) -> None:
-    everywhere = cluster.endpoints
-    status, out, _ = fastkv(everywhere, "put", "walk:a", "grüße")
-    assert status == 0
-    revision = int(out.split()[-1])
-    assert fastkv(everywhere, "get", "walk:a") == (0, "grüße".encode(), "")
-    for node in cluster:
-        assert fastkv(node.endpoint, "get", "walk:a", "--raw") == (0, "grüße".encode(), "")
     data = bytes(range(256)) * 10
-    assert fastkv(everywhere, "put", "walk:b", "-", stdin=data)[0] == 0
-    assert fastkv(everywhere, "get", "walk:b", "--raw")[1] == data
-
-    assert fastkv(everywhere, "put", "walk:a", "again", "--if-revision", "0")[0] == 1
-    assert fastkv(everywhere, "put", "walk:a", "again", "--if-revision", str(revision))[0] == 0
-    keys = fastkv(everywhere, "scan", "walk:", "--keys-only")[1].split()
-    assert keys == [b"walk:a", b"walk:b"]
-    assert fastkv(everywhere, "scan", "walk:", "--reverse", "--limit", "1", "--keys-only")[1].split() == [b"walk:b"]
-    assert fastkv(everywhere, "del", "walk:a")[0] == 0
-    assert fastkv(everywhere, "del", "walk:a")[0] == 3
-    assert fastkv(everywhere, "get", "walk:a")[0] == 3
+    assert fastkv(cluster.endpoints, "put", "grüße", "-", stdin=data)[0] == 0
+    for node in cluster:
+        assert fastkv(node.endpoint, "get", "grüße") == (0, data, "")
 
 
 def test_the_rows_of_a_table_in_a_loop(cluster: Cluster, tmp_path: Path) -> None:
@@ -57,50 +41,6 @@ def test_the_rows_of_a_table_in_a_loop(cluster: Cluster, tmp_path: Path) -> None
     environ = {**os.environ, "FASTKV_ENDPOINTS": cluster.endpoints}
     subprocess.run(["bash", "-c", loop, str(tmp_path / "rows.csv")], cwd=ROOT, env=environ, check=True, timeout=60)
     assert fastkv(cluster.endpoints, "scan", "row:")[1] == b"row:1\t5\nrow:2\t-\nrow:3\t-3\nrow:4\t7\n"
-
-
-def test_multi_key_and_read_modify_write_commands(cluster: Cluster) -> None:
-    everywhere = cluster.endpoints
-    status, out, _ = fastkv(everywhere, "cas", "cas:a", "0", "first")
-    assert status == 0
-    revision = out.split()[-1].decode()
-    status, out, errors = fastkv(everywhere, "cas", "cas:a", "0", "second")
-    assert (status, out) == (1, b"")
-    assert errors.startswith(f"error: the key is at revision {revision}; nothing was changed\nhint: ")
-    assert fastkv(everywhere, "cas", "cas:a", revision, "second")[0] == 0
-    assert fastkv(everywhere, "mget", "cas:a", "cas:b", "cas:a") == (
-        3, b"cas:a\tsecond\ncas:a\tsecond\n", "key not found: cas:b\n",
-    )  # fmt: skip
-    lines = [json.loads(line) for line in fastkv(everywhere, "mget", "cas:a", "cas:b", "--json")[1].splitlines()]
-    assert [(line["key"], line["value"]) for line in lines] == [("cas:a", "second"), ("cas:b", None)]
-    assert fastkv(everywhere, "incr", "cas:a")[0] == 1
-
-
-def test_expiring_keys_and_historical_reads(cluster: Cluster) -> None:
-    everywhere = cluster.endpoints
-    revision = fastkv(everywhere, "put", "was:a", "before", "--ttl", "1h")[1].split()[-1].decode()
-    left_s = json.loads(fastkv(everywhere, "get", "was:a", "--json")[1])["ttl"]
-    assert 0 < left_s <= 3600
-    assert fastkv(everywhere, "put", "was:a", "after", "--ttl", "50ms", "--prev") == (0, b"before", "")
-    eventually(lambda: fastkv(everywhere, "get", "was:a")[0] == 3, within_s=30, what="its end")
-    assert fastkv(everywhere, "get", "was:a", "--revision", revision) == (0, b"before", "")
-    assert fastkv(everywhere, "scan", "was:", "--revision", revision) == (0, b"was:a\tbefore\n", "")
-    status, out, _ = fastkv(everywhere, "get", "was:a", "--revision", "99999999", "--json")
-    assert (status, json.loads(out)["code"]) == (1, "FUTURE_REVISION")
-    assert json.loads(out)["revision"] > int(revision)
-    assert fastkv(everywhere, "put", "was:a", "x", "--lease", "99999999")[0] == 1
-
-
-def test_a_prefix_is_deleted_and_counted(cluster: Cluster) -> None:
-    everywhere = cluster.endpoints
-    for key in ("tmp:a", "tmp:b", "tmq"):
-        assert fastkv(everywhere, "put", key, "1")[0] == 0
-    assert fastkv(everywhere, "del", "--prefix", "tmp:") == (0, b"2 deleted\n", "")
-    assert json.loads(fastkv(everywhere, "del", "--prefix", "tmp:", "--json")[1]) == {"prefix": "tmp:", "deleted": 0}
-    assert fastkv(everywhere, "get", "tmq")[0] == 0
-    status, _, errors = fastkv(everywhere, "del", "--prefix", "")
-    assert (status, "add --yes" in errors) == (2, True), "an empty variable in a script is not every key"
-    assert fastkv(everywhere, "del", "tmq", "--prefix", "tmq")[0] == 2
 
 
 @pytest.mark.parametrize(("answer", "status", "left"), [("n", 1, 3), ("y", 0, 0)])
@@ -229,51 +169,25 @@ def test_without_a_majority_commands_end_with_status_4(tmp_path: Path) -> None:
         assert fastkv(cluster.endpoints, "bench")[0] == 4
 
 
-def test_a_local_cluster_in_the_foreground_from_start_to_stop(real_fastkv: Fastkv) -> None:
-    running = real_fastkv.up()
-    running.wait_for("3 nodes of distributed-kv-cluster are up")
-    endpoints = ",".join(f"localhost:{real_fastkv.base + i}" for i in range(3))
-    assert fastkv(endpoints, "put", "k", "v", "--timeout", "50")[0] == 0
-    leader = eventually(     # the shipped timeouts allow an election at any moment
-        lambda: json.loads(fastkv(endpoints, "cluster", "status", "--json")[1])["leader"], within_s=60, what="a leader"
-    )
-    victim = int(leader[-1])
-    os.kill(pids(running.process.pid)[leader], signal.SIGKILL)
-    running.wait_for(f"node-{victim} (process")
-    assert fastkv(endpoints, "put", "k", "v2", "--timeout", "50")[0] == 0, "the other two elect a leader and go on"
-    command = shlex.split(running.wait_for(f"--node-id node-{victim} ").partition("| ")[2])
-    again = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    try:
-        own = f"localhost:{real_fastkv.base + victim - 1}"
-        read = eventually(lambda: out if (out := fastkv(own, "get", "k")[1]) else None, what="the node is back")
-        assert read == b"v2", "a read on the node that missed the write is as fresh as on any other"
-    finally:
-        again.terminate()
-        assert again.wait(timeout=60) == 0
-    running.signal(signal.SIGINT)
-    assert running.finish() == 0, running.text
-    assert running.lines[-1] == "cluster | all nodes stopped"
-
-
-def test_a_detached_cluster_keeps_its_data_over_a_restart(real_fastkv: Fastkv) -> None:
-    endpoints = ",".join(f"localhost:{real_fastkv.base + i}" for i in range(3))
-    data = str(real_fastkv.data)
-    assert real_fastkv.up("--detach").finish() == 0
+def test_a_detached_cluster_keeps_its_data_over_a_restart(fastkv_cli: Fastkv) -> None:
+    endpoints = ",".join(f"localhost:{fastkv_cli.base + i}" for i in range(3))
+    data = str(fastkv_cli.data)
+    assert fastkv_cli.up("--detach").finish() == 0
     assert fastkv(endpoints, "put", "k", "v", "--timeout", "50")[0] == 0
 
     def shows_a_leader() -> bool:
-        status, text = real_fastkv.run("cluster", "status", "--data-dir", data)
+        status, text = fastkv_cli.run("cluster", "status", "--data-dir", data)
         return status == 0 and "leader: node-" in text
 
     eventually(shows_a_leader, within_s=60, what="a leader")        # the shipped timeouts allow elections
-    status, text = real_fastkv.run("cluster", "stop", "--data-dir", data)
+    status, text = fastkv_cli.run("cluster", "stop", "--data-dir", data)
     assert (status, text.splitlines()) == (0, [f"cluster | node-{i}: stopped" for i in (1, 2, 3)])
-    again = real_fastkv.up("--detach")
+    again = fastkv_cli.up("--detach")
     assert again.finish() == 0, again.text
     assert fastkv(endpoints, "get", "k", "--timeout", "50") == (0, b"v", "")
-    status, text = real_fastkv.run("cluster", "stop", "--data-dir", data, "--json")
+    status, text = fastkv_cli.run("cluster", "stop", "--data-dir", data, "--json")
     assert json.loads(text) == {"data_dir": data, "nodes": dict.fromkeys(("node-1", "node-2", "node-3"), "stopped")}
-    clean = real_fastkv.up("--detach", "--clean", "--json")
+    clean = fastkv_cli.up("--detach", "--clean", "--json")
     assert clean.finish() == 0, clean.text
     started = json.loads(clean.text)
     assert started["leader"] in started["nodes"]

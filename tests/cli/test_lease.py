@@ -41,14 +41,14 @@ def test_a_lease_from_grant_to_revoke(one_node: str) -> None:
 
 
 @pytest.mark.long
-def test_a_lease_is_kept_alive_until_it_has_ended(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_lease_is_kept_alive_until_it_has_ended(one_node: str, fastkv_cli: Fastkv) -> None:
     # The TTL must cover the start of the keep-alive process.
     kept = str(asked(one_node, "lease", "grant", "8s")["lease"])
     revision = asked(one_node, "put", "kept:a", "v", "--lease", kept)["revision"]
-    keeper = real_fastkv.start("lease", "keep-alive", kept, "--forever", "--endpoints", one_node)
+    keeper = fastkv_cli.start("lease", "keep-alive", kept, "--forever", "--endpoints", one_node)
     keeper.wait_for("8 s left")
     asked(one_node, "put", "kept:b", "v", "--ttl", "8s")        # which ends after the other would have
-    watch = real_fastkv.start("watch", "--prefix", "kept:", "--from", str(revision), "--endpoints", one_node)
+    watch = fastkv_cli.start("watch", "--prefix", "kept:", "--from", str(revision), "--endpoints", one_node)
     watch.wait_for("expire\tkept:b")
     assert run("get", "kept:a", "--endpoints", one_node).stdout == "v"
     asked(one_node, "lease", "revoke", kept)

@@ -20,15 +20,15 @@ STUBBORN = "trap 'echo told' TERM; echo begun; while :; do sleep 0.05; done"
 
 
 def test_one_command_at_a_time_each_with_a_greater_token(
-    one_node: str, real_fastkv: Fastkv, tmp_path: Path
+    one_node: str, fastkv_cli: Fastkv, tmp_path: Path
 ) -> None:
     script = 'echo "begin $FASTKV_TOKEN"; echo begin >> log; sleep 0.1; echo end >> log; exit 7'     # sleep: the work
-    held = real_fastkv.start("lock", "jobs/a", "--endpoints", one_node)
+    held = fastkv_cli.start("lock", "jobs/a", "--endpoints", one_node)
     held.wait_for("is held, with token")
     refused = run("lock", "jobs/a", "--wait", "0", "--endpoints", one_node, "--json", "--", "true")
     assert (refused.exit_code, json.loads(refused.stdout)["error"]) == (1, "jobs/a is held by another client")
     others = [
-        real_fastkv.start("lock", "jobs/a", "--endpoints", one_node, "--", "bash", "-c", script) for _ in range(2)
+        fastkv_cli.start("lock", "jobs/a", "--endpoints", one_node, "--", "bash", "-c", script) for _ in range(2)
     ]
     with connect(one_node) as kv, kv.watch(prefix="fastkv/lock/jobs/a#line/", after=1) as line:
         assert [next(line).kind for _ in others] == ["put", "put"], "both wait"
@@ -42,21 +42,21 @@ def test_one_command_at_a_time_each_with_a_greater_token(
 
 
 @pytest.mark.parametrize("command", ["lock", "elect"])
-def test_the_command_may_be_fastkv_itself(one_node: str, real_fastkv: Fastkv, command: str) -> None:
+def test_the_command_may_be_fastkv_itself(one_node: str, fastkv_cli: Fastkv, command: str) -> None:
     """What it is told of the lock is not taken for what a client reads from its environment."""
     given = ("jobs/d", "me") if command == "elect" else ("jobs/d",)
-    client = shlex.join([sys.executable, *real_fastkv.program])
+    client = shlex.join([sys.executable, *fastkv_cli.program])
     inner = ("bash", "-c", f"{client} put within $FASTKV_TOKEN")
-    holder = real_fastkv.start(command, *given, "--", *inner, FASTKV_ENDPOINTS=one_node)
+    holder = fastkv_cli.start(command, *given, "--", *inner, FASTKV_ENDPOINTS=one_node)
     assert holder.finish() == 0, holder.text
     with connect(one_node) as kv:
         assert int(kv.get("within").value) > 0
 
 
-def test_a_cancelled_waiter_leaves_the_queue(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_cancelled_waiter_leaves_the_queue(one_node: str, fastkv_cli: Fastkv) -> None:
     place = {"prefix": "fastkv/lock/jobs/c#line/", "after": 1}
     with connect(one_node) as kv, kv.lock("jobs/c"), kv.watch(**place) as line:
-        waits = real_fastkv.start("lock", "jobs/c", "--ttl", "1h", "--endpoints", one_node, "--", "echo", "never")
+        waits = fastkv_cli.start("lock", "jobs/c", "--ttl", "1h", "--endpoints", one_node, "--", "echo", "never")
         assert next(line).kind == "put"
         waits.signal(signal.SIGTERM)
         assert (waits.finish(), waits.text) == (1, "")
@@ -69,10 +69,10 @@ def test_a_name_may_look_like_an_option(one_node: str) -> None:
     assert "command not found" in run("lock", "a", "--", "no-such-command").stderr
 
 
-def test_every_observer_sees_the_leader(one_node: str, real_fastkv: Fastkv) -> None:
+def test_every_observer_sees_the_leader(one_node: str, fastkv_cli: Fastkv) -> None:
     asking = ("elect", "scheduler", "--endpoints", one_node)
     assert run(*asking).exit_code == 3
-    leads = real_fastkv.start("elect", "scheduler", "host 1", "--json", "--endpoints", one_node)
+    leads = fastkv_cli.start("elect", "scheduler", "host 1", "--json", "--endpoints", one_node)
     told = json.loads(leads.wait_for("token"))
     assert (told["name"], told["leader"]) == ("scheduler", "host 1")
     assert run(*asking).stdout == "host 1\n"
@@ -80,18 +80,18 @@ def test_every_observer_sees_the_leader(one_node: str, real_fastkv: Fastkv) -> N
     leads.signal(signal.SIGTERM)
     assert leads.finish() == 0
     script = "echo $FASTKV_TOKEN; exit 4"
-    after = real_fastkv.start("elect", "scheduler", "host-2", "--endpoints", one_node, "--", "bash", "-c", script)
+    after = fastkv_cli.start("elect", "scheduler", "host-2", "--endpoints", one_node, "--", "bash", "-c", script)
     assert after.finish() == 4
     assert int(after.text) > told["token"]
 
 
 def test_the_command_is_terminated_and_killed_before_the_lock_can_expire(
-    shared_node: Node, real_fastkv: Fastkv
+    shared_node: Node, fastkv_cli: Fastkv
 ) -> None:
     """And so is what it has started: the output ends only when nobody has it any more."""
     locked = ("lock", "--ttl", "6s", "--timeout", "2", "--endpoints", shared_node.endpoint)
-    stubborn = real_fastkv.start(*locked, "jobs/b", "--", "bash", "-c", STUBBORN)
-    obedient = real_fastkv.start(*locked, "jobs/b2", "--", "bash", "-c", f"trap 'exit 5' TERM; ({STUBBORN}) & wait")
+    stubborn = fastkv_cli.start(*locked, "jobs/b", "--", "bash", "-c", STUBBORN)
+    obedient = fastkv_cli.start(*locked, "jobs/b2", "--", "bash", "-c", f"trap 'exit 5' TERM; ({STUBBORN}) & wait")
     stubborn.wait_for("begun")
     obedient.wait_for("begun")
     with paused(shared_node):
@@ -103,10 +103,10 @@ def test_the_command_is_terminated_and_killed_before_the_lock_can_expire(
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])
 def test_a_command_does_not_outlive_the_lock_holder(
-    one_node: str, real_fastkv: Fastkv, how: signal.Signals
+    one_node: str, fastkv_cli: Fastkv, how: signal.Signals
 ) -> None:
     script = "trap 'echo told; exit 3' TERM; echo begun; while :; do sleep 0.05; done"
-    held = real_fastkv.start("lock", f"jobs/{how}", "--endpoints", one_node, "--", "bash", "-c", script)
+    held = fastkv_cli.start("lock", f"jobs/{how}", "--endpoints", one_node, "--", "bash", "-c", script)
     held.wait_for("begun")
     held.signal(how)
     assert held.finish() == (3 if how == signal.SIGTERM else -signal.SIGKILL)
@@ -114,10 +114,10 @@ def test_a_command_does_not_outlive_the_lock_holder(
 
 
 @pytest.mark.parametrize("how", ["revoke", "delete"])
-def test_the_command_is_killed_when_its_lock_is_taken_away(one_node: str, real_fastkv: Fastkv, how: str) -> None:
+def test_the_command_is_killed_when_its_lock_is_taken_away(one_node: str, fastkv_cli: Fastkv, how: str) -> None:
     """The first keep-alive is due after 18 minutes, so only the watch can notice."""
     locked = ("lock", f"jobs/{how}", "--ttl", "1h", "--endpoints", one_node)
-    held = real_fastkv.start(*locked, "--", "bash", "-c", STUBBORN)
+    held = fastkv_cli.start(*locked, "--", "bash", "-c", STUBBORN)
     held.wait_for("begun")
     key = f"fastkv/lock/jobs/{how}#held/0"
     with connect(one_node) as kv:

@@ -25,10 +25,10 @@ def changed(endpoints: str, key: str) -> int:
     return first
 
 
-def test_a_line_a_change_until_ctrl_c(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_line_a_change_until_ctrl_c(one_node: str, fastkv_cli: Fastkv) -> None:
     first = changed(one_node, "lines:a")
     watching = ("watch", "--prefix", "lines:", "--from", str(first), "--endpoints", one_node)
-    watches = [real_fastkv.start(*watching, *options) for options in ((), ("--prev",), ("--former",))]
+    watches = [fastkv_cli.start(*watching, *options) for options in ((), ("--prev",), ("--former",))]
     for watch in watches:
         watch.wait_for("delete")
     with connect(one_node) as kv:
@@ -43,9 +43,9 @@ def test_a_line_a_change_until_ctrl_c(one_node: str, real_fastkv: Fastkv) -> Non
     assert watches[1].lines == watches[2].lines == previous
 
 
-def test_a_document_a_change_until_sigterm(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_document_a_change_until_sigterm(one_node: str, fastkv_cli: Fastkv) -> None:
     first = changed(one_node, "json:a")
-    watch = real_fastkv.start("watch", "json:a", "--prev", "--json", f"--from={first}", "--endpoints", one_node)
+    watch = fastkv_cli.start("watch", "json:a", "--prev", "--json", f"--from={first}", "--endpoints", one_node)
     watch.wait_for("delete")
     watch.signal(signal.SIGTERM)
     assert watch.finish() == 0, watch.text
@@ -57,17 +57,17 @@ def test_a_document_a_change_until_sigterm(one_node: str, real_fastkv: Fastkv) -
     assert "value" not in deleted
 
 
-def test_an_idle_watch_exits_when_its_output_is_closed(one_node: str, real_fastkv: Fastkv) -> None:
+def test_an_idle_watch_exits_when_its_output_is_closed(one_node: str, fastkv_cli: Fastkv) -> None:
     with connect(one_node) as kv:
         first = kv.put("pipe:a", "1")
-    watch = real_fastkv.open("watch", "pipe:a", "--from", str(first), "--endpoints", one_node)
+    watch = fastkv_cli.open("watch", "pipe:a", "--from", str(first), "--endpoints", one_node)
     assert watch.stdout is not None
     assert watch.stdout.readline() == f"{first}\tput\tpipe:a\t1\n"
     watch.stdout.close()
     assert watch.wait(60) == 0
 
 
-def test_a_command_for_each_change_one_at_a_time(one_node: str, real_fastkv: Fastkv, tmp_path: Path) -> None:
+def test_a_command_for_each_change_one_at_a_time(one_node: str, fastkv_cli: Fastkv, tmp_path: Path) -> None:
     values = [b"text", "grüße\n".encode(), b"\xff\xfe", b"a\0b", b"x" * 200_000, b"fails", b"last"]
     with connect(one_node) as kv:
         first = kv.put("run:0", values[0])
@@ -81,7 +81,7 @@ def test_a_command_for_each_change_one_at_a_time(one_node: str, real_fastkv: Fas
         '[ "$FASTKV_VALUE" != fails ]\n'
     )
     environ = {"FASTKV_ENDPOINTS": one_node, "FASTKV_VALUE": "of another", "LC_ALL": "C.UTF-8"}
-    watch = real_fastkv.start("watch", "--prefix", "run:", "--from", str(first), "--", "bash", str(script), **environ)
+    watch = fastkv_cli.start("watch", "--prefix", "run:", "--from", str(first), "--", "bash", str(script), **environ)
     watch.wait_for("begin delete")
     watch.signal(signal.SIGTERM)
     assert watch.finish() == 0
@@ -95,11 +95,11 @@ def test_a_command_for_each_change_one_at_a_time(one_node: str, real_fastkv: Fas
     assert [(tmp_path / f"run:{number}").read_bytes() for number in range(1, 7)] == values[1:]
 
 
-def test_a_running_command_is_terminated_too(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_running_command_is_terminated_too(one_node: str, fastkv_cli: Fastkv) -> None:
     with connect(one_node) as kv:
         first = kv.put("slow:a", "1")
     script = "sleep 60 >/dev/null 2>&1 & trap 'kill $!; echo told; exit' TERM; echo begun; wait"
-    watch = real_fastkv.start(
+    watch = fastkv_cli.start(
         "watch", "slow:a", "--from", str(first), "--endpoints", one_node, "--", "bash", "-c", script
     )
     watch.wait_for("begun")

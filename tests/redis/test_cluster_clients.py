@@ -115,7 +115,7 @@ def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> Non
 
 @pytest.mark.long
 def test_a_secure_local_cluster_serves_cluster_clients(tmp_path: Path) -> None:
-    fastkv, ports = Fastkv(tmp_path, ("-m", "fastkv")), free_ports(3)
+    fastkv, ports = Fastkv(tmp_path), free_ports(3)
     try:
         running = fastkv.up("--secure", "--detach", "--json", "--base-redis-cluster-port", str(ports[0]))
         assert running.finish() == 0, running.text

@@ -1,4 +1,4 @@
-"""`fastkv cluster up` in the foreground and detached, with real processes that stand in for nodes."""
+"""`fastkv cluster up` in the foreground and detached."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import shlex
 import signal
 import socket
 import subprocess
-import sys
 import urllib.request
 from pathlib import Path
 
@@ -18,10 +17,27 @@ import yaml
 from fastkv.cli.local_cluster.processes import ProcessRecord
 from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv
+from tests.cli.in_process import run
 from tests.cli.processes import pids
 from tests.framework.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+
+@pytest.fixture
+def fastkv(fastkv_cli: Fastkv) -> Fastkv:
+    return fastkv_cli
+
+
+def break_nodes(fastkv: Fastkv, *names: str) -> None:
+    """Give nodes the data of another cluster, so that they exit at startup."""
+    for name in names:
+        DataDirectory.open(fastkv.data / name, cluster="another", node_id=name).close()
+
+
+def print_as(pid: int, text: str) -> None:
+    """Write to a node's output, as a library or the interpreter might."""
+    Path(f"/proc/{pid}/fd/2").write_text(text)
 
 
 # -- the foreground --------------------------------------------------------------------------------------------------
@@ -30,7 +46,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_up_prints_addresses_and_examples_and_stops_all_nodes(fastkv: Fastkv, number: signal.Signals) -> None:
     running = fastkv.up()
-    running.wait_for("3 nodes of distributed-kv-cluster are up; node-1 is the leader")
+    running.wait_for("3 nodes of distributed-kv-cluster are up; node-")
     commands = [running.wait_for(f"curl {rest}").partition("| ")[2] for rest in ("http", "-X PUT", "http")]
     for i in range(3):
         assert f"binary protocol localhost:{fastkv.base + i}" in running.text
@@ -46,11 +62,9 @@ def test_up_prints_addresses_and_examples_and_stops_all_nodes(fastkv: Fastkv, nu
 def test_every_log_line_names_its_node(fastkv: Fastkv) -> None:
     running = fastkv.up()
     running.wait_for("are up")
-    running.signal(signal.SIGINT)
-    running.finish()
-    for name in ("node-1", "node-2", "node-3"):
-        assert f"{name} Follower  0 | here with []" in running.lines, "a line that says so itself stays as it is"
-        assert f"{name} | a line without a name" in running.lines
+    assert running.wait_for("node-2 Follower").startswith("node-2 Follower"), "a line with a name stays as it is"
+    print_as(pids(running.process.pid)["node-2"], "a line without a name\n")
+    assert running.wait_for("a line without a name") == "node-2 | a line without a name"
 
 
 def test_a_node_that_exits_is_reported_with_its_restart_command(fastkv: Fastkv) -> None:
@@ -59,14 +73,14 @@ def test_a_node_that_exits_is_reported_with_its_restart_command(fastkv: Fastkv) 
     victim = pids(running.process.pid)["node-2"]
     os.kill(victim, signal.SIGKILL)
     assert f"node-2 (process {victim}) was killed by SIGKILL" in running.wait_for("Restart it with")
-    command = running.wait_for("fake_node.py").partition("| ")[2]
+    command = running.wait_for("--node-id node-2 ").partition("| ")[2]
     assert running.process.poll() is None, "the others go on"
     # The very command, from another directory and with an environment that would mislead a node that looked at it.
     environ = {**os.environ, "PYTHONPATH": str(ROOT), "RAFT_NODE_ID": "node-9", "KV_DATA_DIR": "/nowhere"}
-    again = subprocess.Popen(shlex.split(command), cwd="/", stdout=subprocess.PIPE, text=True, env=environ)
+    again = subprocess.Popen(shlex.split(command), cwd="/", env=environ)
     try:
-        assert again.stdout is not None
-        assert again.stdout.readline().startswith("node-2 ")
+        own = ("--endpoints", f"localhost:{fastkv.base + 1}", "--timeout", "50")
+        assert run("get", "k", *own).exit_code == 3
     finally:
         again.kill()
         again.communicate()
@@ -74,43 +88,34 @@ def test_a_node_that_exits_is_reported_with_its_restart_command(fastkv: Fastkv) 
     assert running.finish() == 0, "what ended before the stop is no failure of the stop"
 
 
-def test_the_printed_command_is_the_real_one_in_a_real_start() -> None:
-    from fastkv.cli.local_cluster.plan import ClusterPlan
-    from fastkv.config import load_config
-
-    plan = ClusterPlan(Path("/c/o n.yaml"), Path("/d"), {"node-2": load_config(None, {}, {})}, ("--log-level", "debug"))
-    assert plan.command("node-2") == [
-        sys.executable, "-m", "fastkv", "serve", "--config", "/c/o n.yaml", "--node-id", "node-2", "--data-dir", "/d",
-        "--log-level", "debug",
-    ]  # fmt: skip
-    assert shlex.split(plan.command_line("node-2")) == plan.command("node-2")
-
-
 def test_two_of_three_are_enough_to_start(fastkv: Fastkv) -> None:
-    running = fastkv.up(FAKE_NODES="node-3=exit:3")
-    running.wait_for("node-1 is the leader")
-    assert "exited with status 3" in running.wait_for("node-3 (process")
+    break_nodes(fastkv, "node-3")
+    running = fastkv.up()
+    running.wait_for(" is the leader")
+    assert "exited with status 1" in running.wait_for("node-3 (process")
     running.signal(signal.SIGINT)
     assert running.finish() == 0
 
 
 def test_too_few_nodes_abort_the_start_immediately(fastkv: Fastkv) -> None:
-    running = fastkv.up(FAKE_NODES="node-3=exit:3,node-2=exit:1")
+    break_nodes(fastkv, "node-2", "node-3")
+    running = fastkv.up()
     assert running.finish() == 1
     assert "too few nodes are left for a majority" in running.text
     assert "stopping node-1" in running.text
 
 
 def test_no_leader_in_time_stops_the_nodes_and_is_exit_status_4(fastkv: Fastkv) -> None:
-    running = fastkv.up("--wait", "0.5", FAKE_NODES="node-1=leaderless,node-2=leaderless,node-3=leaderless")
+    running = fastkv.up("--wait", "0.01")
     assert running.finish() == 4
-    assert "no leader within 0.5 s" in running.text
+    assert "no leader within 0.01 s" in running.text
     assert running.lines[-1] == "cluster | all nodes stopped"
 
 
 def test_a_second_interrupt_does_not_wait(fastkv: Fastkv) -> None:
-    running = fastkv.up(FAKE_NODES="node-2=stubborn")
+    running = fastkv.up()
     running.wait_for("are up")
+    os.kill(pids(running.process.pid)["node-2"], signal.SIGSTOP)
     running.signal(signal.SIGINT)
     running.wait_for("stopping node-1, node-2, node-3")
     running.signal(signal.SIGINT)
@@ -121,7 +126,7 @@ def test_a_second_interrupt_does_not_wait(fastkv: Fastkv) -> None:
 def test_a_closed_output_pipe_stops_the_nodes(fastkv: Fastkv) -> None:
     process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data))
     assert process.stdout is not None
-    while "binary protocol" not in process.stdout.readline():
+    while "are up" not in process.stdout.readline():
         assert process.poll() is None
     nodes = pids(process.pid)
     assert len(nodes) == 3
@@ -132,8 +137,7 @@ def test_a_closed_output_pipe_stops_the_nodes(fastkv: Fastkv) -> None:
 
 
 def test_unread_output_blocks_neither_the_nodes_nor_the_stop(fastkv: Fastkv) -> None:
-    environ = {"FAKE_NODES": "node-2=talkative"}
-    process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data), **environ)
+    process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data))
     eventually(Node("node-2", None, fastkv.base + 6, 0, fastkv.data).status, within_s=LIMIT_S, what="node-2 to serve")
     process.send_signal(signal.SIGINT)
     assert process.wait(LIMIT_S) == 0
@@ -148,14 +152,12 @@ def test_a_port_in_use_is_named_before_anything_is_started(fastkv: Fastkv) -> No
         running = fastkv.up()
         assert running.finish() == 1
     assert f"127.0.0.1:{fastkv.base + 1} (binary protocol of node-2): already in use" in running.text
-    assert "here with" not in running.text
     assert not (fastkv.data / "node-1").exists()
 
 
 def test_per_node_variables_are_not_passed_to_all_nodes(fastkv: Fastkv) -> None:
-    running = fastkv.up(RAFT_NODE_ID="node-3", KV_HTTP_PORT="1", KV_RAFT_PORT="1", KV_HOST="10.1.2.3")
-    running.wait_for("node-1 is the leader")
-    assert "node-2 Follower  0 | here with []" in running.lines
+    running = fastkv.up(RAFT_NODE_ID="node-3", KV_HTTP_PORT="1", KV_RAFT_PORT="1", KV_HOST="127.1.2.3")
+    running.wait_for(" is the leader")
     running.signal(signal.SIGINT)
     assert running.finish() == 0
 
@@ -166,7 +168,7 @@ def test_per_node_variables_are_not_passed_to_all_nodes(fastkv: Fastkv) -> None:
 def test_detach_returns_with_a_leader_and_stop_ends_it(fastkv: Fastkv) -> None:
     running = fastkv.up("--detach")
     assert running.finish() == 0, running.text
-    assert "node-1 is the leader" in running.text
+    assert " is the leader" in running.text
     record = json.loads((fastkv.data / "cluster.json").read_text())["nodes"]
     assert sorted(record) == ["node-1", "node-2", "node-3"]
     with urllib.request.urlopen(f"http://127.0.0.1:{fastkv.base + 6}/cluster/status", timeout=LIMIT_S) as answer:
@@ -232,7 +234,8 @@ def test_a_running_detached_cluster_is_not_started_again(fastkv: Fastkv) -> None
 
 
 def test_detached_nodes_that_exit_at_startup_fail_and_leave_nothing(fastkv: Fastkv) -> None:
-    running = fastkv.up("--detach", FAKE_NODES="node-1=exit:2,node-3=exit:2")
+    break_nodes(fastkv, "node-1", "node-3")
+    running = fastkv.up("--detach")
     assert running.finish() == 1
     assert "node-1, node-3 exited during startup; see" in running.text
     assert str(fastkv.data / "node-3.log") in running.text
@@ -240,10 +243,9 @@ def test_detached_nodes_that_exit_at_startup_fail_and_leave_nothing(fastkv: Fast
 
 
 def test_detached_without_a_leader_is_exit_status_4_and_leaves_nothing(fastkv: Fastkv) -> None:
-    everyone = ",".join(f"node-{i}=leaderless" for i in (1, 2, 3))
-    running = fastkv.up("--detach", "--wait", "0.5", FAKE_NODES=everyone)
+    running = fastkv.up("--detach", "--wait", "0.01")
     assert running.finish() == 4
-    assert "no leader within 0.5 s" in running.text
+    assert "no leader within 0.01 s" in running.text
     assert not (fastkv.data / "cluster.json").exists()
 
 
