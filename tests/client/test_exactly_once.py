@@ -44,14 +44,6 @@ async def test_a_retried_compare_and_set_gets_its_original_result(node: Relay, k
     assert await kv.delete("lock")
 
 
-async def test_without_sessions_the_caller_sees_an_unknown_outcome(node: Relay) -> None:
-    async with AsyncClient(node.address, exactly_once=False) as kv:
-        node.on[Opcode.PUT] = at_first(lose_response)
-        with pytest.raises(fastkv.OutcomeUnknown):
-            await kv.put("k", "v")
-        assert not node.received(Opcode.SESSION)
-
-
 async def test_one_session_for_all_writes(node: Relay, kv: AsyncClient) -> None:
     await asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(200)))
     assert len(node.received(Opcode.SESSION)) == 1

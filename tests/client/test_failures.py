@@ -96,6 +96,7 @@ async def test_a_write_that_was_sent_and_not_answered_is_unknown_and_not_repeate
             await kv.delete("k")
         assert len(node.received(Opcode.PUT)) == 2
         assert len(node.received(Opcode.DELETE)) == 1
+        assert not node.received(Opcode.SESSION)
 
 
 async def test_a_read_is_retried_on_a_new_connection(node: Relay, kv: AsyncClient) -> None:

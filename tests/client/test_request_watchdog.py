@@ -7,12 +7,8 @@ saying so.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
-import pytest
-
-import fastkv.client.request_watchdog
 from fastkv._core.codes import Opcode, Status
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import parse_endpoints
@@ -21,7 +17,7 @@ from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
 from fastkv.wire.client import encode_get
-from tests.client.clock import until
+from tests.client.clock import Clock, until
 from tests.client.relay import (
     Relay,
     Request,
@@ -117,96 +113,61 @@ async def test_the_only_node_that_is_known_is_not_left(node: Relay) -> None:
 # -- when it is enough -------------------------------------------------------------------------------------------------
 
 
-class Clock:
-    """A loop's clock and its one timer, in the test's hands."""
-
-    def __init__(self) -> None:
-        self.now = 100.0
-        self.due: tuple[float, Callable[[], None]] | None = None
-
-    def time(self) -> float:
-        return self.now
-
-    def call_at(self, when: float, callback: Callable[[], None]) -> Any:
-        self.due = when, callback
-        return self
-
-    def pass_(self, seconds: float, *, late_s: float = 0.0) -> None:
-        """Time passes; a timer that is due fires, `late_s` after its time."""
-        end = self.now + seconds
-        while self.due is not None and self.due[0] + late_s <= end:
-            self.now, callback = self.due[0] + late_s, self.due[1]
-            self.due = None
-            callback()
-        self.now = end
-
-
 class Watched:
     """A watchdog with a limit of one second, and how often that was reached."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.clock = Clock()
+    def __init__(self, **options: Any) -> None:
         self.oldest: float | None = None
         self.ends = 0
-        monkeypatch.setattr(fastkv.client.request_watchdog.asyncio, "get_running_loop", lambda: self.clock)
-        self.watchdog = RequestWatchdog(limit_s=1.0, oldest=lambda: self.oldest, give_up=self._end)
+        self.watchdog = RequestWatchdog(limit_s=1.0, oldest=lambda: self.oldest, give_up=self._end, **options)
 
     def _end(self) -> None:
         self.ends += 1
 
     def ask(self) -> None:
-        self.oldest = self.clock.now
+        self.oldest = asyncio.get_running_loop().time()
         self.watchdog.wake()
 
 
-def test_an_upload_extends_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    watched = Watched(monkeypatch)
-    watched.watchdog = RequestWatchdog(limit_s=1, oldest=lambda: 100.0, give_up=watched._end, extra_s=lambda: 4)
+async def test_an_upload_extends_the_limit(clock: Clock) -> None:
+    watched = Watched(extra_s=lambda: 4)
     watched.ask()
-    watched.clock.pass_(4.9)
+    await clock.advance(4.9)
     assert watched.ends == 0
-    watched.clock.pass_(0.2)
+    await clock.advance(0.2)
     assert watched.ends == 1
 
 
-def test_a_request_that_waits_for_the_limit_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
-    watched = Watched(monkeypatch)
-    watched.ask()
-    watched.clock.pass_(0.9)
-    assert watched.ends == 0
-    watched.clock.pass_(0.2)
-    assert watched.ends == 1
-
-
-def test_a_node_that_answers_others_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    watched = Watched(monkeypatch)
+async def test_a_node_that_answers_others_is_waited_for(clock: Clock) -> None:
+    watched = Watched()
     watched.ask()
     for _ in range(10):
-        watched.clock.pass_(0.8)
+        await clock.advance(0.8)
         watched.watchdog.answered()
     assert watched.ends == 0
-    watched.clock.pass_(1.1)
+    await clock.advance(1.1)
     assert watched.ends == 1
 
 
-def test_a_new_request_is_not_timed_out_by_earlier_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    watched = Watched(monkeypatch)
+async def test_a_new_request_is_not_timed_out_by_earlier_silence(clock: Clock) -> None:
+    watched = Watched()
     watched.ask()
-    watched.clock.pass_(0.1)
+    await clock.advance(0.1)
     watched.watchdog.answered()
     watched.oldest = None
-    watched.clock.pass_(0.85)
+    await clock.advance(0.85)
     watched.ask()           # the timer of the first one is still to come
-    watched.clock.pass_(0.9)
+    await clock.advance(0.9)
     assert watched.ends == 0
-    watched.clock.pass_(0.2)
+    await clock.advance(0.2)
     assert watched.ends == 1
 
 
-def test_a_stalled_loop_restarts_the_silence_timer(monkeypatch: pytest.MonkeyPatch) -> None:
-    watched = Watched(monkeypatch)
+async def test_a_stalled_loop_restarts_the_silence_timer(clock: Clock) -> None:
+    watched = Watched()
     watched.ask()
-    watched.clock.pass_(3.5, late_s=2.0)
+    clock.stall(3)
+    await clock.advance(0.5)
     assert watched.ends == 0, "what came in those two seconds is yet to be read"
-    watched.clock.pass_(0.6)
+    await clock.advance(0.6)
     assert watched.ends == 1, "a whole limit after the loop went on"

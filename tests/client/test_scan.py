@@ -9,7 +9,6 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.log.command import prefix_end
 from fastkv.client import AsyncClient, Item, Scan
 from fastkv.client import scan as scan_module
 from fastkv.config import Limits
@@ -173,11 +172,3 @@ async def test_contradictory_parameters_are_refused() -> None:
     with pytest.raises(fastkv.KeyTooLarge):
         kv.scan(prefix="a" * 4097)
     await kv.close()
-
-
-@pytest.mark.parametrize(
-    ("prefix", "end"),
-    [(b"a", b"b"), (b"a\xff", b"b"), (b"a\xff\xff", b"b"), (b"\xff", b""), (b"", b""), (b"a\x00", b"a\x01")],
-)
-def test_a_prefix_ends_before_the_next_one(prefix: bytes, end: bytes) -> None:
-    assert prefix_end(prefix) == end

@@ -9,14 +9,13 @@ backups (SO_MAX_PACING_RATE, socket(7)).
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import socket
 import struct
 from collections.abc import Callable
-from typing import Protocol
 
 from fastkv._core.codes import Status
+from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.tls_relay import TlsRelay
 from fastkv.errors import DamagedStore
@@ -41,20 +40,6 @@ SO_MAX_PACING_RATE = 47
 """From asm-generic/socket.h. Python does not define it."""
 
 
-class Client(Protocol):
-    """A connection that requests a backup."""
-
-    @property
-    def ssl_object(self) -> object | None:
-        """The TLS state, or None for a plaintext connection."""
-
-    def release_transport(self) -> asyncio.Transport | None:
-        """Give up the transport, including its pending responses. Return None if it is closed."""
-
-    def detach(self) -> socket.socket | None:
-        """Send all responses and give up the socket. Return None if they cannot be sent. Ends the connection."""
-
-
 class _PendingBackup:
     """A backup that is being prepared, or is waiting for the client to request its data."""
 
@@ -74,7 +59,7 @@ class BackupServer:
         self._pending: dict[object, _PendingBackup] = {}
         self._sending: dict[LmdbStream, socket.socket] = {}
 
-    def handle_request(self, client: Client, body: bytes, deliver: Deliver) -> None:
+    def handle_request(self, client: BinaryConnection, body: bytes, deliver: Deliver) -> None:
         """Handle a BACKUP request. Raise ValueError if the body is invalid."""
         request = decode_backup_request(body)
         pending = self._pending.get(client)
@@ -188,7 +173,7 @@ class BackupServer:
         status = Status.NO_SPACE if isinstance(error, StoreFull) else Status.UNSUPPORTED
         return status, f"cannot create a snapshot: {error}".encode()
 
-    def _send(self, client: Client, stream: LmdbStream, deliver: Deliver) -> None:
+    def _send(self, client: BinaryConnection, stream: LmdbStream, deliver: Deliver) -> None:
         del self._pending[client]
         deliver(Status.OK, b"")
         if client.ssl_object is None:

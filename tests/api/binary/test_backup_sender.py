@@ -2,276 +2,111 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 import socket
-from collections.abc import Callable
-from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
+from collections.abc import Iterator
 
 import pytest
 
-from fastkv._core.codes import Status
-from fastkv._core.state.state_hash import hash_of
+import fastkv
+from fastkv._core.codes import Opcode, Status
 from fastkv.api.binary import backup_sender
-from fastkv.api.binary.backup_sender import MAX_BACKUPS, SO_MAX_PACING_RATE, BackupServer
-from fastkv.kv.store import Changes, StoreMeta
-from fastkv.node import Node
-from fastkv.storage.lmdb.store import LmdbStore
-from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_offer, encode_backup_request
+from fastkv.api.binary.backup_sender import BACKUP_GONE, MAX_BACKUPS, SO_MAX_PACING_RATE
+from fastkv.wire.backup import BackupRequest, decode_backup_offer, encode_backup_request
+from tests.api.binary.raw import RawClient
+from tests.framework.in_process import InProcessNode, running_node
 
-RECORDS: dict[bytes, bytes | None] = {b"%06d" % number: bytes(1000) for number in range(4000)}
-
-
-def a_node() -> Node:
-    """A leader that everybody agrees with, whose store has all that was applied."""
-
-    def checkpoint_soon(done: Callable[[BaseException | None], None]) -> None:
-        done(None)
-
-    ingress = SimpleNamespace(
-        refuse_reads=0, request_wake=lambda: None, add_read_task=lambda confirmed, fail: confirmed()
-    )
-    return cast(Node, SimpleNamespace(ingress=ingress, machine=SimpleNamespace(checkpoint_soon=checkpoint_soon)))
+LARGE = bytes(12 << 20)
+"""More than the sockets' buffers hold."""
+BYTES_PER_S = 30_000_000_000
+PREPARE = encode_backup_request(BackupRequest(0, 0))
 
 
-class Client:
-    """A connection, and both of its ends."""
+class Download(RawClient):
+    """A client for which the node has prepared a backup."""
 
-    def __init__(self, server: BackupServer, *, stuck: bool = False) -> None:
-        self.server = server
-        self.stuck = stuck
-        with socket.create_server(("127.0.0.1", 0)) as listening:
-            self.ours = socket.create_connection(listening.getsockname())
-            self.theirs, _ = listening.accept()
-        self.theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)      # much less than there is to send
-        self.ours.setblocking(False)
+    def __init__(self, node: InProcessNode, requests: int = 1) -> None:
+        super().__init__(node)
+        for _ in range(requests - 1):
+            self.send(Opcode.BACKUP, PREPARE)
+        self.offer = decode_backup_offer(self.ask(Opcode.BACKUP, PREPARE)[1])
+        self.fetch = encode_backup_request(BackupRequest(self.offer.index, self.offer.state_hash))
 
-    ssl_object = None
+    def start(self) -> Download:
+        assert self.ask(Opcode.BACKUP, self.fetch) == (Status.OK, b"")
+        return self
 
-    def detach(self) -> socket.socket | None:
-        return None if self.stuck else self.theirs
-
-    async def ask(self, ask: BackupRequest) -> tuple[int, bytes]:
-        answer: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-        self.server.handle_request(
-            self, encode_backup_request(ask), lambda status, body: answer.set_result((status, body))
-        )
-        return await asyncio.wait_for(answer, 60)
-
-    async def begin(self) -> BackupOffer:
-        status, body = await self.ask(BackupRequest(0, 0))
-        assert status == Status.OK
-        return decode_backup_offer(body)
-
-    async def have_sent(self, offer: BackupOffer) -> None:
-        assert await self.ask(BackupRequest(offer.index, offer.state_hash)) == (Status.OK, b"")
-
-    async def take(self, nbytes: int = 1 << 30) -> bytes:
-        """So many bytes, or all up to the end."""
-        loop = asyncio.get_running_loop()
-        parts = []
-        while nbytes and (part := await asyncio.wait_for(loop.sock_recv(self.ours, min(nbytes, 1 << 17)), 60)):
-            parts.append(part)
-            nbytes -= len(part)
-        return b"".join(parts)
-
-    def close(self) -> None:
-        self.server.on_disconnect(self)
-        self.ours.close()
-        self.theirs.close()
+    def completes(self) -> bool:
+        return len(self.stream.read()) == self.offer.nbytes
 
 
-class Served:
-    """A store with something in it, and its server, on a loop."""
-
-    def __init__(self, path: Path, bytes_per_s: int) -> None:
-        loop = asyncio.get_running_loop()
-        self.store = LmdbStore(
-            path, cluster="c", node_id="node-1", map_bytes=1 << 26, post_to_loop=loop.call_soon_threadsafe
-        )
-        self.server = BackupServer(a_node(), self.store, bytes_per_s=bytes_per_s)
-        self.clients: list[Client] = []
-
-    def client(self, *, stuck: bool = False) -> Client:
-        self.clients.append(Client(self.server, stuck=stuck))
-        return self.clients[-1]
-
-    async def fill(self) -> None:
-        state_hash = hash_of((key, record) for key, record in RECORDS.items() if record is not None)
-        meta = StoreMeta(5, 1, 5, len(RECORDS), state_hash)
-        done: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
-        self.store.checkpoint(Changes(lambda: sorted(RECORDS.items())), meta, done.set_result)
-        assert await done is None
-
-    async def until_nothing_is_read(self) -> None:
-        for stream in self.store._streams._streams:
-            await asyncio.wait_for(asyncio.to_thread(stream.join), 60)
-        await asyncio.sleep(0)          # what they have posted
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessNode]:
+    settings = {"backup": {"max_bytes_per_s": BYTES_PER_S}, "limits": {"output_bytes": 2 * len(LARGE)}}
+    with running_node(tmp_path_factory.mktemp("node"), **settings) as node, fastkv.connect(node.endpoint) as kv:
+        kv.put("k", LARGE, timeout=60)
+        yield node
 
 
-@pytest.fixture
-def run(tmp_path: Path) -> Callable[..., Any]:
-    def with_server(work: Callable[[Served], Any], bytes_per_s: int = 1 << 36) -> Any:
-        async def whole() -> Any:
-            served = Served(tmp_path / "store", bytes_per_s)
-            try:
-                await served.fill()
-                return await work(served)
-            finally:
-                for client in served.clients:
-                    client.close()
-                served.store.close()
-
-        return asyncio.run(whole())
-
-    return with_server
+@pytest.fixture(autouse=True)
+def disconnected_clients_leak_nothing(node: InProcessNode) -> Iterator[None]:
+    yield
+    wait_until_released(node)
 
 
-def test_a_backup_is_sent_to_several_clients_concurrently(run: Callable[..., Any]) -> None:
-    async def take(client: Client) -> bytes:
-        offer = await client.begin()
-        await client.have_sent(offer)
-        taken = await client.take()
-        assert len(taken) == offer.nbytes
-        return taken
-
-    async def work(served: Served) -> None:
-        one, other = await asyncio.gather(take(served.client()), take(served.client()))
-        assert one == other
-        await take(served.client())
-
-    run(work)
+def wait_until_released(node: InProcessNode) -> None:
+    server = node.runtime.binary._backups
+    node.until(lambda: not server._pending and not server._sending)
+    for stream in list(node.runtime.store._streams._streams):
+        stream.join()
 
 
-def pace_of(client: Client) -> int:
-    said = client.theirs.getsockopt(socket.SOL_SOCKET, SO_MAX_PACING_RATE, 8)
-    return int.from_bytes(said, "little")
+def test_concurrent_backups_are_limited_and_share_the_rate_limit(node: InProcessNode) -> None:
+    """The kernel is told the rate; tests/e2e/test_backup.py checks that it keeps to it."""
+
+    def paces() -> set[int]:
+        sending = node.runtime.binary._backups._sending.values()
+        return {int.from_bytes(one.getsockopt(socket.SOL_SOCKET, SO_MAX_PACING_RATE, 8), "little") for one in sending}
+
+    downloads = [Download(node) for _ in range(MAX_BACKUPS)]
+    for count, download in enumerate(downloads[:3], 1):
+        download.start()
+        assert node.call(paces) == {BYTES_PER_S // count}
+    assert RawClient(node).ask(Opcode.BACKUP, PREPARE)[0] == Status.OVERLOADED
+    assert downloads[0].stream.read() == downloads[1].stream.read()
+    assert node.call(paces) == {BYTES_PER_S}
+    assert Download(node).start().completes()
 
 
-def test_all_transfers_share_the_node_s_rate_limit(run: Callable[..., Any]) -> None:
-    """The kernel is told; whether it keeps to that shows on TCP: tests/e2e/test_backup.py."""
-
-    async def work(served: Served) -> None:
-        clients = [served.client() for _ in range(3)]
-        offers = [await client.begin() for client in clients]
-        for number, (client, offer) in enumerate(zip(clients, offers, strict=True), 1):
-            await client.have_sent(offer)
-            assert {pace_of(other) for other in clients[:number]} == {30_000_000_000 // number}
-        await clients[0].take()
-        assert {pace_of(other) for other in clients[1:]} == {15_000_000_000}
-
-    run(work, 30_000_000_000)
-
-
-def test_a_client_aborted_by_the_store_sees_eof_and_can_restart(
-    run: Callable[..., Any], caplog: pytest.LogCaptureFixture
-) -> None:
-    async def work(served: Served) -> None:
-        client = served.client()
-        offer = await client.begin()
-        await client.have_sent(offer)
-        start = await client.take(1000)
-        served.store._streams.abort_all("make room")
-        assert len(start) + len(await client.take()) < offer.nbytes
-        await served.until_nothing_is_read()
-        again = served.client()
-        await again.have_sent(await again.begin())
-        assert (await again.take())[:1000] == start
-
-    with caplog.at_level(logging.WARNING):
-        run(work)
+def test_a_client_aborted_by_the_store_sees_eof_and_can_restart(node: InProcessNode, caplog) -> None:
+    download = Download(node).start()
+    download.stream.peek(1)
+    node.runtime.store._streams.abort_all("make room")
+    assert not download.completes()
+    assert Download(node).start().completes()
     assert "backup transfer aborted: make room" in caplog.text
 
 
-def test_a_disconnected_client_leaks_nothing(run: Callable[..., Any]) -> None:
-    async def work(served: Served) -> None:
-        before = served.client()
-        offer = await before.begin()
-        before.close()                              # it was not sent yet
-        await served.until_nothing_is_read()
-        assert (await before.ask(BackupRequest(offer.index, offer.state_hash)))[0] == Status.KEY_NOT_FOUND
-        meanwhile = served.client()
-        await meanwhile.have_sent(await meanwhile.begin())
-        await meanwhile.take(1000)
-        meanwhile.ours.close()
-        await served.until_nothing_is_read()
-        assert not served.server._sending
-
-    run(work)
+def test_no_backup_is_sent_while_replies_are_unread(node: InProcessNode) -> None:
+    download = Download(node)
+    download.send(Opcode.PING, LARGE)
+    download.send(Opcode.BACKUP, download.fetch)
+    download.stream.flush()
+    wait_until_released(node)
+    assert len(download.stream.read()) < len(LARGE) + download.offer.nbytes
 
 
-def test_no_backup_is_sent_while_replies_are_unread(run: Callable[..., Any]) -> None:
-    async def work(served: Served) -> None:
-        client = served.client(stuck=True)
-        await client.have_sent(await client.begin())
-        await served.until_nothing_is_read()
-        assert not served.server._sending
-
-    run(work)
-
-
-def test_a_stalled_client_is_disconnected(
-    run: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_stalled_client_is_disconnected(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_sender, "STALLED_S", 1)
-
-    async def work(served: Served) -> None:
-        client = served.client()
-        await client.have_sent(await client.begin())
-        await served.until_nothing_is_read()
-        assert not served.server._sending
-
-    with caplog.at_level(logging.WARNING):
-        run(work)
-    assert "backup transfer aborted" in caplog.text
+    download = Download(node).start()
+    wait_until_released(node)
+    with pytest.raises(ConnectionResetError):
+        download.stream.read()
 
 
-def test_concurrent_backups_are_limited(run: Callable[..., Any]) -> None:
-    async def work(served: Served) -> None:
-        clients = [served.client() for _ in range(MAX_BACKUPS)]
-        offers = [await client.begin() for client in clients]
-        await clients[0].have_sent(offers[0])
-        late = served.client()
-        assert (await late.ask(BackupRequest(0, 0)))[0] == Status.OVERLOADED
-        await clients[0].take()
-        await late.begin()
-
-    run(work)
-
-
-def test_only_the_prepared_backup_can_be_fetched(run: Callable[..., Any]) -> None:
-    async def work(served: Served) -> None:
-        client, other = served.client(), served.client()
-        offer = await client.begin()
-        for who, ask in (
-            (client, BackupRequest(offer.index + 1, offer.state_hash)),
-            (client, BackupRequest(offer.index, offer.state_hash ^ 1)),
-            (other, BackupRequest(offer.index, offer.state_hash)),
-        ):
-            assert await who.ask(ask) == (
-                Status.KEY_NOT_FOUND, b"the requested snapshot is no longer available; restart the backup"
-            )  # fmt: skip
-        await client.have_sent(offer)
-        assert len(await client.take()) == offer.nbytes
-
-    run(work)
-
-
-def test_a_repeated_request_gets_the_new_backup(run: Callable[..., Any]) -> None:
-    """Also while the first one is still being made: then that one is of no use to anybody."""
-
-    async def work(served: Served) -> None:
-        client = served.client()
-        answered: list[int] = []
-        served.server.handle_request(
-            client, encode_backup_request(BackupRequest(0, 0)), lambda status, body: answered.append(status)
-        )
-        offer = await client.begin()
-        await client.have_sent(offer)
-        assert len(await client.take()) == offer.nbytes
-        await served.until_nothing_is_read()
-        assert not answered
-
-    run(work)
+def test_only_the_backup_that_was_prepared_last_can_be_fetched(node: InProcessNode) -> None:
+    download, gone = Download(node, requests=2), (Status.KEY_NOT_FOUND, BACKUP_GONE)
+    index, state_hash = download.offer.index, download.offer.state_hash
+    for wrong in (BackupRequest(index + 1, state_hash), BackupRequest(index, state_hash ^ 1)):
+        assert download.ask(Opcode.BACKUP, encode_backup_request(wrong)) == gone
+    assert RawClient(node).ask(Opcode.BACKUP, download.fetch) == gone
+    assert download.start().completes()

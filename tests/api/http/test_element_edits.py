@@ -2,24 +2,14 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from tests.e2e.redis_collections import raw_redis
-from tests.framework.cluster import running_cluster
 
-pytestmark = pytest.mark.e2e
 TYPES = {
     "list": ("RPUSH k a b a", "LRANGE k 0 -1"), "hash": ("HSET k a 1", "HGETALL k"), "set": ("SADD k a", "SMEMBERS k"),
     "zset": ("ZADD k 0.1 a inf b", "ZRANGE k 0 -1"), "stream": ("XADD k 1-1 f v", "XRANGE k - +"),
 }  # fmt: skip
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as cluster:
-        yield cluster.leader()
 
 
 @pytest.mark.parametrize(
@@ -39,15 +29,15 @@ def node(tmp_path_factory):
         ("stream", {"remove": {"id": "1-1"}}, 200, ""),
     ],
 )
-def test_an_edit_applies_whole_or_not_at_all(node, kind, edit, status, after):
-    with raw_redis(node) as call:
+def test_an_edit_applies_whole_or_not_at_all(api, kind, edit, status, after):
+    with raw_redis(api.node) as call:
         for command in ("DEL k", TYPES[kind][0], "EXPIRE k 1000"):
             call(*command.split())
-        assert node.request("POST", "/elements/k", json.dumps({"type": kind, **edit}).encode())[0] == status
+        assert api.node.request("POST", "/elements/k", {"type": kind, **edit})[0] == status
         assert call(*TYPES[kind][1].split()) == after.encode().split()
         assert call("TTL", "k") > 0
 
 
-def test_groups_need_a_stream(node):
-    node.put("text", "v")
-    assert [node.request("GET", f"/groups/{key}")[0] for key in ("missing", "text")] == [404, 409]
+def test_groups_need_a_stream(api):
+    api.node.put("text", "v")
+    assert [api.node.request("GET", f"/groups/{key}")[0] for key in ("missing", "text")] == [404, 409]

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from fastkv._core.log.command import prefix_end
@@ -195,6 +195,8 @@ def test_any_bytes_are_a_cursor_or_a_value_error(text: bytes) -> None:
     assert known.encode_cursor(cursor).encode() == text
 
 
+@example(prefix=b"a\xff\xff", key=b"b")
+@example(prefix=b"\xff", key=b"\xff\xff")
 @given(prefix=st.binary(max_size=4), key=st.binary(max_size=6))
 def test_prefix_end(prefix: bytes, key: bytes) -> None:
     end = prefix_end(prefix)
