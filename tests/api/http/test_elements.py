@@ -7,11 +7,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-import redis
 
-import fastkv
-from tests.console.actions import PASSWORD, authorization
-from tests.framework.cluster import Cluster, Node, eventually
+from tests.framework.clients import redis_client
+from tests.framework.cluster import Node, eventually
+from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -20,18 +19,13 @@ ITEMS = [b"", b"\xff\r\n", *(b"%d" % number * 30 for number in range(300))]
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    directory = tmp_path_factory.mktemp("elements")
-    (directory / "admin").write_text(f"admin:{PASSWORD}\n")
-    with Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n') as cluster:
-        (node,) = cluster
-        node.headers = authorization("admin")
-        cluster.start()
-        yield node
+    with running_secure_cluster(tmp_path_factory.mktemp("elements"), 1, tls=False, in_process=True) as cluster:
+        yield cluster.leader()
 
 
 @pytest.fixture(scope="module")
 def client(node: Node) -> Iterator[Any]:
-    with redis.Redis("127.0.0.1", node.raft_port, username="admin", password=PASSWORD, socket_timeout=60) as opened:
+    with redis_client(node) as opened:
         yield opened
 
 
@@ -94,12 +88,10 @@ def test_large_elements_make_shorter_pages(node: Node, client: Any, count: int, 
 
 
 def test_read_permission_is_required(node: Node, client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    with fastkv.connect(node.endpoint, user="admin", password=PASSWORD, timeout=60) as kv:
-        kv.admin({"do": "rules", "set": "role", "name": "some", "read": ["open*"], "write": ["secret*"]})
-        kv.admin({"do": "rules", "set": "user", "name": "user", "roles": ["some"], "password": PASSWORD})
+    add_user([node], "user", read=["open*"], write=["secret*"])
     client.rpush("open", "v")
     client.rpush("secret", "v")
-    monkeypatch.setattr(node, "headers", authorization("user"))
+    monkeypatch.setattr(node, "headers", {"Authorization": "Bearer user.secret"})
     assert node.request("GET", "/elements/open")[0] == 200
     assert error_of(node, "secret") == error_of(node, "secret-missing") == (403, "PERMISSION_DENIED")
     monkeypatch.setattr(node, "headers", {})
