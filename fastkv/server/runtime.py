@@ -406,8 +406,8 @@ class Runtime:
     def _on_linked(self, peer: str, disk: int) -> bool:
         if not self.node.peer_linked(peer, disk):
             return False
-        self._bootstrap_if_linked()
-        self._loop.call_soon(self.service.peers.on_link_changed, peer)      # the link is ready after this returns
+        self._loop.call_soon(self._bootstrap_if_linked)     # the link is ready only after this returns
+        self._loop.call_soon(self.service.peers.on_link_changed, peer)
         return True
 
     def _on_refused(self, peer: str, status: int, text: str) -> None:
