@@ -106,9 +106,9 @@ def test_too_few_nodes_abort_the_start_immediately(fastkv: Fastkv) -> None:
 
 
 def test_no_leader_in_time_stops_the_nodes_and_is_exit_status_4(fastkv: Fastkv) -> None:
-    running = fastkv.up("--wait", "0.01")
+    running = fastkv.up("--wait", "0.1")
     assert running.finish() == 4
-    assert "no leader within 0.01 s" in running.text
+    assert "no leader within 0.1 s" in running.text
     assert running.lines[-1] == "cluster | all nodes stopped"
 
 
@@ -243,9 +243,9 @@ def test_detached_nodes_that_exit_at_startup_fail_and_leave_nothing(fastkv: Fast
 
 
 def test_detached_without_a_leader_is_exit_status_4_and_leaves_nothing(fastkv: Fastkv) -> None:
-    running = fastkv.up("--detach", "--wait", "0.01")
+    running = fastkv.up("--detach", "--wait", "0.1")
     assert running.finish() == 4
-    assert "no leader within 0.01 s" in running.text
+    assert "no leader within 0.1 s" in running.text
     assert not (fastkv.data / "cluster.json").exists()
 
 
