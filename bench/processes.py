@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import tempfile
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NoReturn, Self, TypeVar
 
@@ -27,7 +28,7 @@ class Servers:
     """The processes of one run. As a context manager, it always stops them on exit."""
 
     def __init__(self, directory: Path) -> None:
-        self._directory = directory
+        self.directory = directory
         self._started: dict[str, subprocess.Popen[bytes]] = {}
         self._nodes: list[Node] = []
         self._clusters = ExitStack()
@@ -59,13 +60,13 @@ class Servers:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                cwd=self._directory,
+                cwd=self.directory,
                 env={**os.environ, **(environ or {})},
                 start_new_session=True,  # Ctrl-C must reach only this process, which stops the servers
             )
 
     def _log(self, name: str) -> Path:
-        return self._directory / f"{name}.log"
+        return self.directory / f"{name}.log"
 
     def output(self, name: str) -> str:
         """Return a server's output so far."""
@@ -112,6 +113,14 @@ class Servers:
                 process.kill()
                 process.wait()
         self._started.clear()
+
+
+@contextmanager
+def temporary_servers(purpose: str, parent: Path) -> Iterator[Servers]:
+    """Yield `Servers` in a new directory under `parent`, and remove it on exit."""
+    parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=f"{purpose}-", dir=parent.resolve()) as name, Servers(Path(name)) as made:
+        yield made
 
 
 def _exit_on_signal(number: int, frame: object) -> NoReturn:

@@ -7,18 +7,16 @@ import functools
 import itertools
 import random
 import statistics
-import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
 from bench.cache.database import Database
 from bench.cluster.nodes import running
 from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError
-from bench.processes import Servers
+from bench.processes import temporary_servers
 
 EXPONENT = 0.99
 """As in YCSB."""
@@ -65,11 +63,10 @@ def serving(options: argparse.Namespace) -> Iterator[dict[str, Database]]:
     """Start both systems, and yield three empty caches. Raises BenchmarkError if fastkv's leader has changed."""
     with (
         running("cache-hits", options.data_dir) as nodes,
-        tempfile.TemporaryDirectory(prefix="valkey-", dir=options.data_dir.resolve()) as directory,
-        Servers(Path(directory)) as servers,
+        temporary_servers("valkey", options.data_dir) as servers,
     ):
         valkey = Redis(options.valkey)
-        valkey.start(Path(directory), servers)
+        valkey.start(servers.directory, servers)
         leader = nodes.leader()
         follower = nodes.followers()[0]
         with (

@@ -8,7 +8,6 @@ For comparison, also measures three bare event loops that only exchange heartbea
 from __future__ import annotations
 
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,7 +15,7 @@ from pathlib import Path
 from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, running
 from bench.compare.etcd import Etcd
-from bench.processes import Servers
+from bench.processes import Servers, temporary_servers
 from fastkv.chaos.ports import free_ports
 
 SETTLE_S = 5.0
@@ -44,7 +43,7 @@ def measure_all(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, f
     for count in (3, 1):
         with running("idle", parent, count=count) as nodes:
             yield f"{count} nodes", measure(nodes.servers, nodes.leader().node_id, seconds)
-    with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
+    with temporary_servers("idle", parent) as servers:
         ports = free_ports(2)
         for number, port in enumerate(ports, 1):
             start_bare(servers, f"follower-{number}", "follower", port)
@@ -52,8 +51,8 @@ def measure_all(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, f
         yield "bare loops", measure(servers, "leader", seconds)
     etcd = Etcd(ETCD_TIMEOUTS)
     if not etcd.missing():
-        with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
-            etcd.start(Path(directory), servers)
+        with temporary_servers("idle", parent) as servers:
+            etcd.start(servers.directory, servers)
             yield "etcd", measure(servers, etcd.leader(), seconds)
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.processes import Servers
+from bench.processes import Servers, temporary_servers
 from fastkv.chaos.cluster import agreed_leader
 from fastkv.chaos.node import Settings, merge_settings
 from fastkv.chaos.ports import free_ports
@@ -81,11 +80,7 @@ class Nodes(Cluster):
 @contextmanager
 def running(purpose: str, parent: Path, **options: Any) -> Iterator[Nodes]:
     """Start `Nodes` with these options in a temporary directory under `parent`. Remove both on exit."""
-    parent.mkdir(parents=True, exist_ok=True)
-    with (
-        tempfile.TemporaryDirectory(prefix=f"{purpose}-", dir=parent.resolve()) as directory,
-        Servers(Path(directory)) as servers,
-    ):
-        nodes = Nodes(Path(directory), servers, **options)
+    with temporary_servers(purpose, parent) as servers:
+        nodes = Nodes(servers.directory, servers, **options)
         nodes.start()
         yield nodes

@@ -20,7 +20,6 @@ from __future__ import annotations
 import argparse
 import statistics
 import sys
-import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -33,7 +32,7 @@ from bench.cluster.redis_loads import COMMANDS, PIPELINE, Load, Target
 from bench.compare import redis_benchmark
 from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError
-from bench.processes import Servers
+from bench.processes import temporary_servers
 
 SYSTEMS = ("fastkv", "valkey", "earlier")
 REFERENCES = ("set", "get")
@@ -53,12 +52,9 @@ Rates = dict[str, dict[str, dict[str, list[float]]]]
 def serving(system: str, options: argparse.Namespace) -> Iterator[Target]:
     """Start a system, and stop it on exit."""
     if system == "valkey":
-        with (
-            tempfile.TemporaryDirectory(prefix="valkey-", dir=options.data_dir.resolve()) as directory,
-            Servers(Path(directory)) as servers,
-        ):
+        with temporary_servers("valkey", options.data_dir) as servers:
             valkey = Redis(options.valkey)
-            valkey.start(Path(directory), servers)
+            valkey.start(servers.directory, servers)
             with Target(valkey.port, options.keys, *servers.pids.values()) as target:
                 target.client.config_set("auto-aof-rewrite-percentage", 0)
                 yield target

@@ -19,7 +19,6 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -31,7 +30,7 @@ import redis
 from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes, running
 from bench.compare.redis import Redis
-from bench.processes import Servers
+from bench.processes import temporary_servers
 
 WAYS = ("replica", "file", "scan")
 FILL_KEYS = 20_000
@@ -80,9 +79,9 @@ def main() -> int:
 @contextmanager
 def filled_redis(program: str, options: argparse.Namespace) -> Iterator[tuple[redis.Redis, str, Path]]:
     """Yield a client of a Redis that has the hashes, its URL and its RDB file."""
-    with tempfile.TemporaryDirectory(dir=options.data_dir.resolve()) as name, Servers(Path(name)) as servers:
+    with temporary_servers("redis", options.data_dir) as servers:
         server = Redis(program)
-        server.start(Path(name), servers)
+        server.start(servers.directory, servers)
         url = f"redis://127.0.0.1:{server.port}"
         with redis.Redis.from_url(url, socket_timeout=600) as client:
             client.config_set("appendonly", "no")
@@ -90,7 +89,7 @@ def filled_redis(program: str, options: argparse.Namespace) -> Iterator[tuple[re
             for first in range(0, options.keys, FILL_KEYS):
                 client.eval(FILL, 0, first, min(first + FILL_KEYS, options.keys))
             client.save()
-            yield client, url, Path(name, "dump.rdb")
+            yield client, url, Path(servers.directory, "dump.rdb")
 
 
 def measure(way: str, url: str, file: Path, options: argparse.Namespace) -> dict[str, Result]:

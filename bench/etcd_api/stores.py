@@ -12,7 +12,7 @@ from typing import Any
 from bench.cluster.nodes import CHECKOUT, running
 from bench.compare.etcd import Etcd, flush_write_buffer, post
 from bench.compare.system import BenchmarkError
-from bench.processes import Servers
+from bench.processes import Servers, temporary_servers
 from tests.api.etcd.client import EtcdClient
 
 VALUE = b"v" * 128
@@ -73,11 +73,11 @@ def fastkv_store(parent: Path, checkout: Path = CHECKOUT, name: str = "fastkv") 
 @contextmanager
 def etcd_store(parent: Path) -> Iterator[Store]:
     """Run etcd in a temporary directory under `parent`."""
-    with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
+    with temporary_servers("etcd", parent) as servers:
         etcd = Etcd()
-        etcd.start(Path(directory), servers)
+        etcd.start(servers.directory, servers)
         try:
-            yield Store("etcd", etcd.client_urls, servers, Path(directory))
+            yield Store("etcd", etcd.client_urls, servers, servers.directory)
         finally:
             for name in servers.pids:       # after SIGTERM, the leader would spend seconds on a leadership transfer
                 servers.kill(name)

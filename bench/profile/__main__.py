@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import shutil
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -17,7 +16,7 @@ from bench.compare.baseline import Baseline
 from bench.compare.fastkv import FastKV
 from bench.compare.loads import Data, Load
 from bench.compare.system import BenchmarkError, Measurement
-from bench.processes import Servers
+from bench.processes import temporary_servers
 from bench.profile import critical_path, perf, schedstat
 from fastkv.config.settings import RaftSettings
 
@@ -48,9 +47,9 @@ def main() -> int:
         parser.error("missing dependency: perf (Debian: linux-perf)")
     options.data_dir.mkdir(parents=True, exist_ok=True)
     for system in systems:
-        with tempfile.TemporaryDirectory(dir=options.data_dir.resolve()) as made, Servers(Path(made)) as servers:
-            system.start(Path(made), servers)
-            recorded = Path(made) / "perf.data"
+        with temporary_servers("profile", options.data_dir) as servers:
+            system.start(servers.directory, servers)
+            recorded = servers.directory / "perf.data"
             if options.idle and isinstance(system, FastKV):
                 time.sleep(SETTLE_S)
                 show(system, servers.pids, "heartbeats", heartbeats, options.seconds, recorded)

@@ -88,7 +88,7 @@ def test_the_load_generator_forwarded_scans_and_backups_use_tls(cluster, node, t
 @pytest.mark.parametrize("certificate", ["admin", SHARED_CERT_NAME])
 def test_a_client_cannot_impersonate_a_node(cluster, node, certificate):
     """Even a node's certificate counts only in a handshake between nodes, because clients may have another CA."""
-    peer, name = cluster.leader().node_id, f"test-{cluster.directory.name}"
+    peer, name = cluster.leader().node_id, cluster.name
     hello = encode_hello_body(PEER_ROLE, peer, name, disk=1, version=PROTOCOL_VERSION)
     with RawClient(node.raft_port, hello, tls_context(node, Login(certificate=certificate))) as raw:
         assert raw.hello.code == Status.UNAUTHENTICATED
@@ -102,7 +102,7 @@ def test_every_port_presents_a_renewed_certificate_and_only_etcds_prefers_http2(
                 yield tls
 
     before = {each.getpeercert(True) for each in handshakes()}
-    authority(node).node(f"test-{cluster.directory.name}", "*", ["127.0.0.1"], 90)
+    authority(node).node(cluster.name, "*", ["127.0.0.1"], 90)
     eventually(lambda: before.isdisjoint(each.getpeercert(True) for each in handshakes()), every_s=0.1)
     assert [each.selected_alpn_protocol() for each in handshakes("http/1.1", "h2")] == ["http/1.1", "http/1.1", "h2"]
     assert {each.selected_alpn_protocol() for each in handshakes("http/1.1")} == {"http/1.1"}

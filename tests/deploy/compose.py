@@ -14,6 +14,7 @@ from pathlib import Path
 
 import yaml
 
+from fastkv.chaos.cluster import agreed_leader
 from fastkv.chaos.ports import free_ports
 from tests.deploy.engine import Engine, compose_command
 from tests.framework.cluster import Node, eventually
@@ -99,17 +100,8 @@ class Composed:
 
     def leader(self, *among: str) -> str:
         """Wait until the given nodes (by default all) agree that one of them is the leader, and return it."""
-        asked = among or tuple(self.nodes)
-
-        def agreed() -> str | None:
-            leaders = set()
-            for node_id in asked:
-                shown = self.nodes[node_id].status().get("nodes", {})
-                leaders.add(next((name for name, one in shown.items() if one["is_leader"]), None))
-            leader = leaders.pop() if len(leaders) == 1 else None
-            return leader if leader in asked else None
-
-        return eventually(agreed, within_s=WITHIN_S, what="one leader")
+        asked = [self.nodes[name] for name in among or self.nodes]
+        return eventually(lambda: agreed_leader({node: node.status() for node in asked}), within_s=WITHIN_S).node_id
 
     def shown(self, by: str, node_id: str) -> str:
         """Return the state of `node_id` as reported by node `by`, or "" if `by` does not respond."""

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import http.client
 import json
-import socket
 from collections import Counter
 from functools import partial
 
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
+from fastkv.chaos.node import NO_RESPONSE
 from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 from fastkv.wire.client import decode_record, encode_get
@@ -26,8 +26,6 @@ PACE_S = 0.005
 
 FRESH = ("linearizable", "lease")
 """The consistency levels that guarantee the newest value."""
-
-NO_ANSWER = (OSError, http.client.HTTPException)
 
 
 class StaleReadChecker(Background):
@@ -57,7 +55,7 @@ class StaleReadChecker(Background):
             node = self._nodes[turn % len(self._nodes)]
             try:
                 known = self._read_counter(node) if known is None else self._count_up(node, *known)
-            except NO_ANSWER:
+            except NO_RESPONSE:
                 known = None
             turn += known is None       # a node that does not respond may be paused
 
@@ -85,7 +83,7 @@ class StaleReadChecker(Background):
                 floor = self.floor
                 try:
                     status, answer = node.get(KEY, f"?consistency={consistency}")
-                except NO_ANSWER:
+                except NO_RESPONSE:
                     continue
                 if status == 200:
                     self.saw(int(answer["value"]), floor, f"{consistency} on {node.node_id}")
@@ -103,15 +101,9 @@ class PendingReads:
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self._binary = eventually(self._greeted, within_s=LIMIT_S, what=f"{node.node_id} takes connections")
+        self._binary = eventually(lambda: runner.connect(Address.parse(node.endpoint)), ignoring=OSError, what="HELLO")
         self._binary.settimeout(LIMIT_S)
         self._http: list[tuple[str, http.client.HTTPConnection]] = []
-
-    def _greeted(self) -> socket.socket | None:
-        try:
-            return runner.connect(Address.parse(self.node.endpoint))
-        except OSError:
-            return None
 
     def ask(self, key: str = KEY) -> None:
         """Send all reads without waiting for responses."""

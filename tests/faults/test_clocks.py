@@ -147,7 +147,7 @@ def outlast_election_timeout(node: Node) -> None:
     """Wait until the node's own timers have counted the longest election timeout: a long poll of a constant key."""
 
     def expired() -> bool:
-        revision = node.request("GET", "/health")[1]["revision"]
+        revision = node.health()["revision"]
         return node.get("once", f"?after={revision}&wait={2 * ELECTION_S}")[0] == 200
 
     eventually(expired, within_s=LIMIT_S, what=f"a long poll on {node.node_id} to expire")
