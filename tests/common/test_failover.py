@@ -14,7 +14,7 @@ import fastkv
 from fastkv.chaos.polling import eventually
 from fastkv.errors import NotDone, OutcomeUnknown
 from tests.e2e.load import Writers
-from tests.framework.apis import HAS_ETCD, Binary, every_api
+from tests.framework.apis import APIS, HAS_ETCD, Binary, Redis, every_api
 from tests.framework.clients import binary_client, binary_options
 from tests.framework.cluster import FAST_ELECTIONS, paused, running_cluster
 
@@ -146,7 +146,9 @@ def test_watches_miss_nothing_while_leaders_die_and_stall(hasty):
         kv = stack.enter_context(fastkv.connect(hasty.endpoints, timeout=60))
         kv.put("watched/0", "v")
         survivor = next(node for node in hasty if node is not leader)
-        clients = [*stack.enter_context(every_api(survivor)), stack.enter_context(Binary(leader))]
+        # A long election disconnects Redis subscribers, and only fastkv's library leaves a dead node by itself.
+        clients = [stack.enter_context(api(survivor)) for api in APIS if api is not Redis]
+        clients.append(stack.enter_context(Binary(leader)))
         assert clients[0].get("watched/0")
         watches = [stack.enter_context(client.watch("watched/")) for client in clients]
         writing = pool.submit(write)

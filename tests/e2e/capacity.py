@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.framework.clients import redis_client
-from tests.framework.cluster import Cluster, Node
+from tests.framework.cluster import Cluster
 
 MIB = 1 << 20
 
@@ -58,6 +57,3 @@ def fill_disk(path: Path) -> None:
     with path.open("ab", buffering=0) as file, pytest.raises(OSError, match="No space left"):  # noqa: PT012
         while True:
             file.write(bytes(MIB))
-
-
-client, metric = redis_client, Node.metric

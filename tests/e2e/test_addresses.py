@@ -66,17 +66,14 @@ def test_the_log_records_the_members_addresses(tmp_path: Path, moved: Callable[[
         for node in before:
             assert node.stop() == 0
         ports = moved(ports_of(before))
-    after = come_back(before, ports)
-    try:
+    with come_back(before, ports) as after:
         after.start()
         for node in after:
             eventually(lambda at=node: listed(at) == ports, within_s=30, what=f"{ports} on {node.node_id}")
         with fastkv.connect(after.endpoints) as kv:
             assert kv.get("k").value == b"before"
             kv.put("k", "after")
-        assert all(node.request("GET", "/health")[1]["problems"] == [] for node in after)
-    finally:
-        after.close()
+        assert all(node.health()["problems"] == [] for node in after)
 
 
 def test_an_isolated_node_logs_the_addresses_that_it_tries(tmp_path: Path) -> None:
@@ -86,7 +83,7 @@ def test_an_isolated_node_logs_the_addresses_that_it_tries(tmp_path: Path) -> No
         ports = all_new(ports_of(before))
     after = come_back(before, ports)
     lonely = after.nodes["node-1"]
-    try:
+    with after:
         lonely.start()
         eventually(lonely.status, within_s=30, what="an answer")
         status, health = lonely.request("GET", "/health")
@@ -96,9 +93,7 @@ def test_an_isolated_node_logs_the_addresses_that_it_tries(tmp_path: Path) -> No
             assert f"no leader, and {name} is unreachable at {old} or {new}" in health["problems"]
         after.nodes["node-2"].start()
         after.leader()
-        assert lonely.request("GET", "/health")[1]["problems"] == []
-    finally:
-        after.close()
+        assert lonely.health()["problems"] == []
 
 
 MUTE = """
@@ -120,19 +115,17 @@ def test_an_unresponsive_name_server_blocks_no_node(tmp_path: Path) -> None:
         + "security: {insecure: true}\n"
     )
     command = [sys.executable, "-c", MUTE, str(cluster.config)]
-    try:
+    with cluster:
         with first.log_path.open("wb") as log:
             first.process = subprocess.Popen([*command, "node-1"], stdout=log, stderr=log)
-        eventually(first.status, within_s=60, what="an answer")
+        eventually(first.status, what="an answer")
         missing = f"no leader, and node-3 is unreachable at kv.test:{third.raft_port}"
-        assert missing in first.request("GET", "/health")[1]["problems"]
+        assert missing in first.health()["problems"]
         with second.log_path.open("wb") as log:
             second.process = subprocess.Popen([*command, "node-2"], stdout=log, stderr=log)
         cluster.leader()
         assert first.put("k", "v")[0] == 201
         assert [first.stop(), second.stop()] == [0, 0]
-    finally:
-        cluster.close()
 
 
 def test_a_move_that_is_announced_ahead_is_not_contradicted(tmp_path: Path) -> None:
@@ -143,7 +136,7 @@ def test_a_move_that_is_announced_ahead_is_not_contradicted(tmp_path: Path) -> N
         leader = cluster.leader()
         status, _ = leader.request("PUT", f"/cluster/members/{moving.node_id}", json.dumps(asked).encode())
         assert status == 200
-        settled = leader.request("GET", "/health")[1]["commit_index"]
+        settled = leader.health()["commit_index"]
         assert listed(leader)[moving.node_id] == (raft_port, http_port)
         assert leader.put("k", "v")[0] == 201
         assert moving.stop() == 0

@@ -39,7 +39,8 @@ from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 from fastkv.wire.watches import WatchRequest, encode_watch
 from tests.api.etcd.raw import RawClient, framed
-from tests.e2e.capacity import MIB, client, metric
+from tests.e2e.capacity import MIB
+from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.server import heap_probe
 
@@ -251,7 +252,7 @@ def test_tracked_prefixes_cannot_exceed_the_budget(tmp_path: Path) -> None:
     command = pack_command(track_prefixes())
     with running_cluster(tmp_path, 1, extra="limits: {memory_bytes: 256MiB}") as cluster, ExitStack() as stack:
         (node,) = cluster
-        bystander = stack.enter_context(client(node))
+        bystander = stack.enter_context(redis_client(node))
         own_id = bystander.client_id()
         for _ in range(300):
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.raft_port), PATIENCE_S))
@@ -260,5 +261,5 @@ def test_tracked_prefixes_cannot_exceed_the_budget(tmp_path: Path) -> None:
                 assert connection.recv(100) in (b"+OK\r\n", b"")
         peak_kib = int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1])
         assert peak_kib >> 10 < 256
-        assert metric(node, "clients_evicted_total") > 0
+        assert node.metric("clients_evicted_total") > 0
         assert bystander.client_id() == own_id
