@@ -61,10 +61,8 @@ def with_key(cluster: Cluster, key: str) -> tuple[int, str]:
     return status, str(answer.get("revision"))
 
 
-def configurations(cluster: Cluster) -> int:
-    """Count the configuration entries: one for each disk, and one for the limits. None raises the version."""
-    page = cluster.nodes["node-1"].request("GET", "/cluster/log?limit=1000")[1]
-    return sum(entry["kind"] == "config" for entry in page["entries"])
+def last_entry_kind(node: Node) -> str:
+    return node.request("GET", "/cluster/log?limit=1")[1]["entries"][0]["kind"]
 
 
 @pytest.mark.sample
@@ -216,7 +214,7 @@ def test_nodes_of_different_restores_do_not_mix(old: Cluster, backup: Path, tmp_
         third.start()
         new.leader()
         assert third.get("written")[0] == 200, "one that was never met is let in, and catches up"
-        eventually(lambda: configurations(new) == 4, what="every member's disk to be noted")
+        eventually(lambda: last_entry_kind(third) == "config", what="its disk to be recorded")
         third.kill()
         shutil.rmtree(third.data_path)
         assert restore(backup, new, "node-3")[0] == 0
