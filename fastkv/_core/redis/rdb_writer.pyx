@@ -28,7 +28,7 @@ from fastkv._core.redis.field_order cimport ItemCursor, visit_items
 from fastkv._core.redis.hash_fields cimport field_deadline
 from fastkv._core.redis.slices cimport borrow, skip
 from fastkv._core.redis.tree cimport Tree
-from fastkv._core.redis.tree_node cimport Node
+from fastkv._core.redis.tree_node cimport Node, corrupt
 from fastkv._core.redis.workspace cimport Pages
 from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
@@ -213,6 +213,13 @@ cdef inline Node advance(Tree tree, Node path, Py_ssize_t position):
     return path
 
 
+cdef inline Key checked_key(Tree tree, Node path, Py_ssize_t min_bytes) except *:
+    cdef Key key = tree.key(path)
+    if key.nbytes < min_bytes:
+        raise corrupt(path.number)
+    return key
+
+
 cdef int write_elements(RdbWriter writer, uint8_t key_type, Collection collection) except -1:
     cdef ItemCursor cursor = visit_items(collection)
     cdef Tree tree = collection.items
@@ -222,12 +229,12 @@ cdef int write_elements(RdbWriter writer, uint8_t key_type, Collection collectio
     put_length(writer.out, tree.count)
     while (path := cursor.advance()) is not None:
         if key_type == KeyType.TYPE_SORTED_SET:
-            entry = tree.key(path)
+            entry = checked_key(tree, path, SCORE_BYTES)
             score = decode_score(entry.at)
             put_string(writer.out, skip(entry, SCORE_BYTES))
             memcpy(writer.out.extend(SCORE_BYTES), &score, SCORE_BYTES)
         elif key_type != KeyType.TYPE_LIST:
-            put_string(writer.out, skip(tree.key(path), HASH_BYTES))
+            put_string(writer.out, skip(checked_key(tree, path, HASH_BYTES), HASH_BYTES))
         if key_type in (KeyType.TYPE_LIST, KeyType.TYPE_HASH):
             put_string(writer.out, tree.value(path))
         end_element(writer)
@@ -244,7 +251,7 @@ cdef int write_expiring_hash(RdbWriter writer, Collection fields, uint64_t first
         writer.out.put_u64(first_ms + writer.lag_ms)
     put_length(writer.out, fields.items.count)
     while (path := cursor.advance()) is not None:
-        name = key_bytes(fields.items.key(path))
+        name = key_bytes(checked_key(fields.items, path, HASH_BYTES))
         deadline_ms = field_deadline(fields, name)
         if not writer.for_valkey:
             put_length(writer.out, deadline_ms - first_ms + 1 if deadline_ms else 0)
@@ -439,7 +446,7 @@ cdef int write_consumer(RdbWriter writer, Group group, Consumer consumer) except
     put_length(writer.out, span.stop - span.start)
     for position in range(span.start, span.stop):
         path = advance(group.owned, path, position)
-        owned = group.owned.key(path)
+        owned = checked_key(group.owned, path, ID_BYTES)
         writer.out.put(owned.at + owned.nbytes - ID_BYTES, ID_BYTES)
         end_element(writer)
     return end_element(writer)

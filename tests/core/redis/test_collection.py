@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import random
+import struct
 
 import pytest
 
-from fastkv._core.codes import Kind, Opcode
+from fastkv._core.codes import KeyType, Kind, Opcode
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.collection import (
@@ -18,6 +19,7 @@ from fastkv._core.redis.collection import (
     score_of,
     tree_count,
 )
+from fastkv._core.redis.rdb_writer import RdbWriter
 from fastkv._core.redis.tree_node import CorruptCollection
 from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.apply import Table
@@ -114,6 +116,14 @@ def test_a_read_sees_the_pages_that_its_transaction_has_changed():
     engine = LocalEngine()
     engine("HSET", "h", *(part for number in range(500) for part in (number, "old")))
     assert engine.multi("HSET h 7 new", "HGET h 7")[1] == b"$3\r\nnew\r\n"
+
+
+def test_a_stream_item_that_is_too_short_is_an_error():
+    engine = LocalEngine()
+    engine.multi("XADD k 1 f v", "XGROUP CREATE k g 0")
+    head = head_of(engine).replace(struct.pack("<HH", 2, 32), struct.pack("<HH", 30, 4))      # the lengths of a group
+    with pytest.raises(ValueError, match="corrupt"):
+        RdbWriter(len, MemoryPages({})).write_payload(KeyType.TYPE_STREAM, head)
 
 
 def test_a_missing_page_is_an_error():

@@ -35,7 +35,7 @@ cdef bytes MIN_ID, MAX_ID
 cdef Key store_id(uint8_t* out, Id entry_id) noexcept
 cdef bytes encode_id(Id entry_id)
 # Return the ID at the end of `key`.
-cdef Id decode_id(bytes key) noexcept
+cdef Id decode_id(bytes key) except *
 # Return the lowest bound that is greater than an ID. It sorts before the next ID.
 cdef bytes after(bytes entry_id)
 # Parse `ms` or `ms-sequence`. `try_id` returns None instead of raising ReplyError.

@@ -56,7 +56,14 @@ cdef inline bytes pack_number(uint64_t number):
     return (<const char*>packed)[:NUMBER_BYTES]
 
 
-cdef inline uint64_t number_at(bytes data, Py_ssize_t offset) noexcept:
+cdef inline int require_length(bytes data, Py_ssize_t nbytes) except -1:
+    if len(data) < nbytes:
+        raise ValueError("an item of a stream is corrupt")
+    return 0
+
+
+cdef inline uint64_t number_at(bytes data, Py_ssize_t offset) except? 0:
+    require_length(data, offset + NUMBER_BYTES)
     return load_big_endian(<const uint8_t*>data + offset)
 
 
@@ -75,7 +82,8 @@ cdef bytes encode_id(Id entry_id):
     return key_bytes(store_id(packed, entry_id))
 
 
-cdef Id decode_id(bytes key) noexcept:
+cdef Id decode_id(bytes key) except *:
+    require_length(key, ID_BYTES)
     return load_id(<const uint8_t*>key + len(key) - ID_BYTES)
 
 
@@ -421,6 +429,7 @@ cdef Pending new_pending(bytes entry_id):
 
 
 cdef Pending decode_pending(bytes entry_id, bytes value):
+    require_length(entry_id, ID_BYTES)
     cdef Pending pending = new_pending(entry_id)
     pending.delivered_ms, pending.deliveries = <int64_t>number_at(value, 0), <int64_t>number_at(value, 8)
     pending.consumer_name = value[24:]
