@@ -19,7 +19,7 @@ from fastkv.cli.import_export.follow.errors import Unsupported
 from fastkv.cli.import_export.follow.target import DELIVER, EXPIRE_FIELDS_IF, MAX_WORDS, Write
 from fastkv.rdb import kinds
 from fastkv.rdb.cursor import Cursor
-from fastkv.rdb.values import DECODERS
+from fastkv.rdb.values import DECODERS, INVALID_DATA
 
 Commands = Sequence[Sequence[bytes]]
 
@@ -75,6 +75,12 @@ class Translator:
 
     def translate(self, command: list[bytes], offset: int) -> Change:
         """Return the effect of a command that ends at an offset. Raises Unsupported."""
+        try:
+            return self._translate(command, offset)
+        except INVALID_DATA as error:
+            raise Unsupported("its arguments are invalid") from error
+
+    def _translate(self, command: list[bytes], offset: int) -> Change:
         name = command[0] = command[0].upper()
         db = self._target_of(self.selected_db)
         writes: list[Write] = []
@@ -144,13 +150,19 @@ def _expiry_options(options: Sequence[bytes]) -> Sequence[bytes]:
     found: Sequence[bytes] = ()
     for option in words:
         if option in TIME_OPTIONS:
-            found = b"PXAT", _deadline(option, next(words))
+            found = b"PXAT", _deadline(option, next(words, b""))
         elif option == b"KEEPTTL":
             found = (option,)
         # Skip the value of IFEQ or a relative. If that is `get`, Redis may have removed it along with the option GET.
         elif option.startswith(b"IF") and next(words, None) == b"KEEPTTL":
             raise Unsupported(f"{option.decode()} KEEPTTL is ambiguous, because Redis omits a compared value of 'get'")
     return found
+
+
+def _within(words: list[bytes], end: int) -> int:
+    if not 0 <= end <= len(words):
+        raise ValueError("a count exceeds the number of arguments")
+    return end
 
 
 def _set(command: list[bytes]) -> Commands:
@@ -163,7 +175,7 @@ def _setex(command: list[bytes]) -> Commands:
 
 
 def _msetex(command: list[bytes]) -> Commands:
-    end = 2 + 2 * int(command[1])
+    end = _within(command, 2 + 2 * int(command[1]))
     options = _expiry_options(command[end:])
     return [(b"SET", *command[at : at + 2], *options) for at in range(2, end, 2)]
 
@@ -188,7 +200,7 @@ def _on_fields(command: list[bytes]) -> Commands:
     name, key, *rest = command
     width = 2 if name == b"HSETEX" else 1
     start = [word.upper() for word in rest].index(b"FIELDS") + 2
-    stop = start + width * int(rest[start - 1])
+    stop = _within(rest, start + width * int(rest[start - 1]))
     options = [word.upper() for word in (*rest[: start - 2], *rest[stop:])]
     if name[1:] in EXPIRE_COMMANDS:
         options.insert(0, EXPIRE_COMMANDS[name[1:]])

@@ -49,6 +49,9 @@ def test_rewrites(command: str, expected: str, monkeypatch: pytest.MonkeyPatch) 
         ("SET k v IFEQ KEEPTTL", "ambiguous"),
         ("XADD s ACKED IDMP producer 1 * f v", "IDMP"),
         pytest.param("SUNIONSTORE" + " k" * 7000, "over 7,000 arguments", id="long"),
+        ("SET k v EX", "arguments are invalid"),
+        ("MSETEX 9999999999 k v", "arguments are invalid"),
+        ("SELECT x", "arguments are invalid"),
     ],
 )
 def test_unsupported_commands(command: str, cause: str) -> None:
