@@ -7,7 +7,7 @@ Environment variables:
 
     FASTKV_CLIENT_ONLY=1  build no extension modules: the client and its commands, without the server
     FASTKV_CLIENT_ONLY=0  require the server: fail if this machine cannot build it
-    FASTKV_DEBUG=1        enable bounds checks, assertions and the undefined-behaviour sanitizer; skip mypyc
+    FASTKV_DEBUG=1        enable index checks, `assert` and the undefined-behaviour sanitizer; skip mypyc
     FASTKV_ONLY=a,b       with `build_ext --inplace`, build only these modules; `core` means all Cython modules, and
                           `mypyc` the mypyc library
     CFLAGS                an `-O` flag overrides the optimisation level
@@ -55,6 +55,8 @@ INNER_LOOPS = {
 }  # fmt: skip
 """The Cython modules that are compiled with -O2. All other code gets -O1, which compiles in about 60 % of the time."""
 SANITIZER = ["-fsanitize=undefined"]
+if "clang" in os.environ.get("CC", ""):     # Cython's own code adds 0 to null pointers, and casts function pointers
+    SANITIZER.append("-fno-sanitize=pointer-overflow,function")
 DEBUG_FLAGS = [
     "-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow",
     "-Wno-misleading-indentation", "-Wno-unused-function",

@@ -1,7 +1,7 @@
 """Every decoder of external input, with valid seeds from the project's encoders and the exceptions that it may raise.
 
-`test_decoders.py` feeds each decoder some corrupt input in every test run. `python -m tests.fuzz` runs coverage-guided
-fuzzing for an hour per decoder.
+`test_decoders.py` feeds each decoder some corrupt input in every test run. `scripts/fuzz.sh` runs coverage-guided
+fuzzing under the sanitizers.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import struct
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import lmdb
 from xxhash import xxh3_64_intdigest
@@ -46,8 +45,10 @@ from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
 from fastkv.cli.import_export.detect_format import read_entries
 from fastkv.cli.import_export.records import BadImportError
+from fastkv.cli.import_export.redis_url import parse_url
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
+from fastkv.client.addresses import parse_endpoints
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError
@@ -59,12 +60,15 @@ from fastkv.raft import Member, Membership, Message, messages
 from fastkv.service.authentication import split_credentials
 from fastkv.service.scan_forwarding import split_cursor, tag_cursor
 from fastkv.storage.backup_format import Backup, encode_trailer, read_backup
-from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
+from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
+from fastkv.storage.portable_backup import read_content, read_exactly
 from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, peer, peer_requests, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
 from fastkv.wire.peer_requests import SubscriberCount
+from tests.fuzz import connections, redis_decoders
+from tests.fuzz.target import Decoder, one_of
 from tests.offline.etcd_files import UNUSUAL
 
 VALUE_LIMIT = 1 << 20
@@ -86,14 +90,6 @@ def etcd_transaction() -> bytes:
 def read_etcd_json(data: bytes) -> None:
     for document in split_documents(data):
         list(fill_message(pb.TxnRequest(), document))
-
-
-class Decoder(NamedTuple):
-    """One fuzz target. `refusals` are its exceptions for invalid input; any other exception is a bug."""
-
-    decode: Callable[[bytes], object]
-    seeds: Sequence[bytes]
-    refusals: tuple[type[Exception], ...] = (ValueError,)
 
 
 # -- operations, in the log and in requests --------------------------------------------------------------------------
@@ -130,6 +126,14 @@ def commands() -> list[tuple[int, bytes]]:
     with_etcd_rules = ARGUMENTS["txn"][:6] + b"\1" + ARGUMENTS["txn"][7:]
     made.append((int(Kind.ENTRY_TXN), encode_command(Kind.ENTRY_TXN, b"", with_etcd_rules)))
     return made
+
+
+def request_frames() -> list[bytes]:
+    opcodes = {operation.kind: operation.opcode for operation in OPERATIONS}
+    requests = [(opcodes[kind], body) for kind, body in commands() if kind in opcodes]
+    requests += [(Opcode.GET, client.encode_get(b"a")), (Opcode.GET, client.encode_get_as_of(b"a", 1))]
+    hello = encode_frame(Opcode.HELLO, 0, 0, 1, b"client")
+    return [hello + encode_frame(opcode, 0, 0, 2, body) for opcode, body in requests]
 
 
 def batch_of(entries: Sequence[tuple[int, bytes]]) -> EntryBatch:
@@ -206,15 +210,16 @@ def small_store() -> bytes:
                 transaction.put(b"key-%d" % number, RECORD + bytes(0 if number else 5000), db=data)
         with store.begin(write=True) as transaction:
             transaction.put(META_KEY, encode_meta(StoreMeta(9, 2, 7, 100, 5, b"{}")), db=meta)
+            transaction.put(IDENTITY_KEY, b"demo\0node-1", db=meta)
         return Path(directory, "store").read_bytes()
 
 
-def survey_store(data: bytes) -> object:
-    """Corrupt and check that file, which is too long to generate. The input is repeated `u16 offset | u8 byte`."""
+def corrupt_store(data: bytes) -> bytes:
+    """Corrupt that file, which is too long to generate. The input is repeated `u16 offset | u8 byte`."""
     file = bytearray(small_store())
     for where, byte in struct.iter_unpack("<HB", data[: len(data) - len(data) % 3]):
         file[where % len(file)] = byte
-    return check_store(as_file(bytes(file)), content_limit_bytes=NO_LIMIT)
+    return bytes(file)
 
 
 def stored_sessions(data: bytes) -> object:
@@ -255,6 +260,10 @@ RULES = b"""{"set": "user", "name": "alice", "roles": ["admin"], "password": "x"
 {"set": "role", "name": "web", "read": ["a/*"], "write": ["b"], "rights": ["log"]}
 {"set": "token", "name": "t1", "user": "alice", "ends_ms": 9, "sha256": "%064d"}
 {"remove": "role", "name": "web"}""" % 7
+IMPORTS = (
+    b'{"key": "a", "value": "1", "ttl": 9}\n{"key": "z", "type": "zset", "elements": [["a", "1"]]}\n',
+    b"key,value\na,1\n",
+)
 LINES = b"""if    stock:7 revision = 41
       order:9 missing
 then  put stock:7 4
@@ -337,20 +346,14 @@ ANSWERS = b"".join(
     for opcode, number, body in ((Opcode.PUT, 1, bytes(8)), (Opcode.GET, 3, RECORD))
 )
 
-DECODERS: dict[str, Decoder] = {
-    # unauthenticated input
+CLIENT_REQUESTS = {
     "frames": Decoder(
         lambda data: FrameReader(4096).feed(data), [encode_frame(Opcode.PING, 0, 0, 1, b"hi") * 2], (FrameTooLarge,)
     ),
     "hello": Decoder(client.decode_hello, [client.encode_hello_body(2, "node-1", "demo", disk=7, address="a:1")]),
-    "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
-    "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
     "credentials": Decoder(lambda data: split_credentials(data.decode("latin-1"), ":", ()), [b"YWxpY2U6c2VjcmV0"], ()),
-    # client requests
     "redis pattern": Decoder(lambda data: matches(data, data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_int64, [b"-15", b"0"], (CommandError,)),
-    "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
-    "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),
     "scan cursor": Decoder(
         lambda data: Cursor.decode(split_cursor(data)[1]), [tag_cursor("node-1", Cursor(1, 7, 2, b"a").encode())],
@@ -362,16 +365,8 @@ DECODERS: dict[str, Decoder] = {
         backup.decode_backup_request, [backup.encode_backup_request(backup.BackupRequest(0, 0, True))]
     ),
     "http cursor": Decoder(decode_cursor, [Range(b"a", b"z", False, True, 1).encode_cursor(b"cursor").encode()]),
-    "http json": Decoder(
-        lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),
-        [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
-        (HttpError,),
-    ),
-    "etcd txn": Decoder(
-        functools.partial(Translator().translated, Method.TXN_OP), [etcd_transaction()], (InvalidRequest,)
-    ),
-    "etcd json": Decoder(read_etcd_json, [b"".join(encode_message(pb.TxnRequest.FromString(etcd_transaction())))]),
-    # peer messages
+}
+PEER_MESSAGES = {
     "append": Decoder(
         lambda data: peer.decode_append("node-1", "node-2", data, Message), [body_of(peer.encode_message(APPEND))]
     ),
@@ -393,7 +388,8 @@ DECODERS: dict[str, Decoder] = {
         [body_of(peer.encode_snapshot_chunk(peer.SnapshotChunk(9, 5, 8192, 5, "lmdb-0.9", 4096, b"blue")))],
     ),
     "members": Decoder(Membership.decode, [Membership.of([Member("node-1", "a:1", "a:2", 7)]).encode()]),
-    # responses
+}
+RESPONSES = {
     "hello answer": Decoder(
         client.decode_hello_reply, [client.encode_hello_reply(HelloReply(3, 9, 9, "a", "b", "c", "d"))]
     ),
@@ -414,23 +410,63 @@ DECODERS: dict[str, Decoder] = {
     "backup offer": Decoder(
         backup.decode_backup_offer, [backup.encode_backup_offer(backup.BackupOffer(9, 2, 4096, 5, "lmdb-0.9"))]
     ),
-    # files
+}
+FILE_RECORDS = {
     "log record": Decoder(read_record, wal_records()),
     "segment": Decoder(wal.parse_segment_header, [wal.encode_segment_header(1, 2, 3, 4, 1 << 20)]),
     "store's description": Decoder(
         lambda data: decode_meta(with_checksum(data), Path("store")), [encode_meta(StoreMeta(9, 2, 7, 1, 5, b"{}"))],
         (StorageError, NewerVersion),
     ),
-    "store's pages": Decoder(survey_store, [b"", struct.pack("<HB", 8200, 1) * 3], (NewerVersion,)),
     "stored sessions": Decoder(stored_sessions, [sessions_to_store()]),
     "backup file": Decoder(lambda data: read_backup(as_file(with_checksum(data))), [BACKUP], (BadBackup,)),
-    "etcd snapshot": Decoder(lambda data: backup_files.status(as_file(data)), [UNUSUAL], (BadBackup,)),
+}
+USER_INPUT = {
     "configuration": Decoder(
         lambda data: load_file(as_file(data)), [b"cluster: {name: demo}\nlimits:\n  value_bytes: 2MiB\n"],
         (ConfigError,),
     ),
-    # user input
     "transaction in lines": Decoder(text(read_lines), [LINES], (RequestError,)),
     "transaction in JSON": Decoder(text(read_document), [TRANSACTION], (RequestError,)),
-    "import": Decoder(read_import, [b'{"key": "a", "value": "1"}\n', b"key,value\na,1\n"], (BadImportError,)),
+    "import": Decoder(read_import, IMPORTS, (BadImportError,)),
+    "endpoints": Decoder(text(parse_endpoints), [b"localhost:1, [::1]:2"]),
+    "redis url": Decoder(text(parse_url), [b"rediss://a:b@localhost:1/2?ssl_cert_reqs=none"], (BadImportError,)),
 }
+JSON_REQUESTS = {
+    "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
+    "http json": Decoder(
+        lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),
+        [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
+        (HttpError,),
+    ),
+    "etcd json": Decoder(read_etcd_json, [b"".join(encode_message(pb.TxnRequest.FromString(etcd_transaction())))]),
+}
+LARGE_DECODERS = {
+    "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
+    "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
+    "binary connection": Decoder(functools.partial(connections.converse, connections.binary), request_frames, ()),
+    "grpc connection": Decoder(
+        functools.partial(connections.converse, connections.grpc), [connections.grpc_calls(etcd_transaction())], ()
+    ),
+    "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
+    "etcd txn": Decoder(
+        functools.partial(Translator().translated, Method.TXN_OP), [etcd_transaction()], (InvalidRequest,)
+    ),
+    "store's pages": Decoder(
+        lambda data: check_store(as_file(corrupt_store(data)), content_limit_bytes=NO_LIMIT),
+        [b"", struct.pack("<HB", 8200, 1) * 3], (NewerVersion,),
+    ),
+    "portable backup": Decoder(
+        lambda data: read_content(functools.partial(read_exactly, io.BytesIO(corrupt_store(data))), Path("store")),
+        [bytes(30)], (BadBackup, NewerVersion),
+    ),
+    "etcd snapshot": Decoder(lambda data: backup_files.status(as_file(data)), [UNUSUAL], (BadBackup,)),
+    **redis_decoders.DECODERS,
+}
+GROUPS = {
+    "client requests": CLIENT_REQUESTS, "json requests": JSON_REQUESTS, "peer messages": PEER_MESSAGES,
+    "responses": RESPONSES, "file records": FILE_RECORDS, "user input": USER_INPUT,
+}  # fmt: skip
+DECODERS = {name: decoder for group in (*GROUPS.values(), LARGE_DECODERS) for name, decoder in group.items()}
+TARGETS = {name: one_of(list(group.values())) for name, group in GROUPS.items()} | LARGE_DECODERS
+"""What a full run fuzzes. Small decoders share their time."""

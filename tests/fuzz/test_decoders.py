@@ -2,48 +2,45 @@
 
 from __future__ import annotations
 
-import contextlib
-from types import ModuleType
+import random
+import re
+from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
-from fastkv.wire import backup, client, peer, transactions, watches
-from tests.core.strategies import damaged
-from tests.fuzz import decoders
-from tests.fuzz.decoders import DECODERS, Decoder
-
-each = pytest.mark.parametrize("decoder", DECODERS.values(), ids=DECODERS)
-
-
-@each
-def test_valid_input_is_accepted(decoder: Decoder) -> None:
-    for seed in decoder.seeds:
-        decoder.decode(seed)
-
-
-@each
-@settings(max_examples=150, suppress_health_check=list(HealthCheck))
-@given(data=st.data())
-@pytest.mark.integration
-def test_corrupt_input_is_rejected_cleanly_or_accepted(decoder: Decoder, data: st.DataObject) -> None:
-    body = data.draw(damaged(st.sampled_from(decoder.seeds)) | st.binary(max_size=100))
-    with contextlib.suppress(*decoder.refusals):
-        decoder.decode(body)
-
-
-@pytest.mark.parametrize("module", [backup, client, peer, transactions, watches], ids=lambda module: module.__name__)
-def test_no_decoder_of_the_protocol_is_left_out(module: ModuleType) -> None:
-    name = module.__name__.rpartition(".")[2]
-    with open(decoders.__file__) as file:
-        source = file.read()
-    there = {function for function in vars(module) if function.startswith("decode_")}
-    assert {function for function in there if f"{name}.{function}" not in source} == LEFT_OUT.get(name, set())
-
+from fastkv import wire
+from tests.fuzz.decoders import DECODERS
+from tests.fuzz.target import Decoder
 
 LEFT_OUT = {
-    "client": {"decode_revision", "decode_stale_prefix", "decode_write_result"},
-    "watches": {"decode_leases_at", "decode_record"},
-}
-"""They take numbers at fixed places, behind a length that was looked at."""
+    "client.decode_revision", "client.decode_stale_prefix", "client.decode_write_result", "counter.decode_number",
+    "commands.decode_refusal", "peer_requests.decode_history_part", "watches.decode_leases_at",
+}  # fmt: skip
+"""They check one length, and then read numbers at fixed offsets."""
+
+
+def mutate(data: bytes, rng: random.Random) -> bytes:
+    """Change, insert, delete or truncate, up to three times."""
+    for _ in range(rng.randint(1, 3)):
+        at, (removed, added) = rng.randint(0, len(data)), rng.choice([(1, 1)] * 5 + [(0, 4), (4, 0), (len(data), 0)])
+        data = data[:at] + rng.randbytes(added) + data[at + removed :]
+    return data
+
+
+@pytest.mark.parametrize("decoder", DECODERS.values(), ids=DECODERS)
+def test_valid_input_is_accepted_and_corrupt_input_does_no_harm(decoder: Decoder) -> None:
+    seeds, rng = decoder.valid_inputs(), random.Random(0)
+    for seed in seeds:
+        decoder.run(seed, is_valid=True)
+    for _ in range(50):
+        decoder.run(mutate(rng.choice(seeds), rng))
+
+
+def test_no_decoder_of_the_protocol_is_left_out() -> None:
+    targets = "".join(path.read_text() for path in Path(__file__).parent.glob("[!t]*.py"))
+    decoders = {
+        f"{path.stem}.{name}"
+        for path in Path(wire.__file__).parent.glob("*.py")
+        for name in re.findall(r"^def (decode_\w+)", path.read_text(), re.MULTILINE)
+    }
+    assert {name for name in decoders if name not in targets} == LEFT_OUT
