@@ -85,6 +85,6 @@ def from_row(row: Row) -> tuple[bytes, bytes]:
     if row.ends_at is not None:
         lease = TTL_FLAG | (row.ends_at - _EPOCH) // _MILLISECOND
     if row.revision is None or row.created_revision is None or row.version is None:
-        raise ValueError(f"the row for key {row.key!r} has no revision, created_revision or version")
+        raise ValueError("a row has NULL as its revision, created_revision or version")
     record = Record(row.revision, row.created_revision, row.version, lease, as_bytes(row.value or ""))
     return as_bytes(row.key), encode_record(record)
