@@ -23,8 +23,7 @@ def test_a_new_cluster_has_every_feature_without_its_third_member(tmp_path: Path
         *started, late = cluster
         for node in started:
             node.start()
-        for node in started:
-            eventually(lambda at=node: at.status().get("protocol_version") == PROTOCOL_VERSION, within_s=60, what="it")
+            assert eventually(node.status)["protocol_version"] == PROTOCOL_VERSION, "also before the first election"
         with fastkv.connect(cluster.endpoints, timeout=60) as kv:
             kv.put("session", "ann", ttl=3600)
 

@@ -83,7 +83,7 @@ class VersionTracker:
         """The version that clients are shown: the cluster's, or the one that it is about to start with."""
         if self._raft.first_membership is not None:
             return self._raft.first_membership.version
-        return self.in_log if self._members.applied.is_initial else self.cluster
+        return (self.in_log or self.newest) if self._members.applied.is_initial else self.cluster
 
     @property
     def in_log(self) -> int:

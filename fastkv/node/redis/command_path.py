@@ -77,7 +77,7 @@ class CommandPath:
         leader.on_local_refusal, leader.on_local_outcomes = self._refused, self._deliver
         self.on_old_cluster: Callable[[CommandBatch], None] = lambda batch: batch.waiters.fail(Status.UNSUPPORTED)
         """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
-        self._origin = self._last_id = self._now = self._nbytes = 0
+        self._origin = self._last_id = self._now = self._nbytes = self._led_since = 0
         self._applied_term = machine.applied_term
         self._unsent: list[PendingBatch] = []
         self._active: dict[int, PendingBatch] = {}
@@ -250,8 +250,13 @@ class CommandPath:
                     self._unsent.append(pending)
 
     def _is_old_cluster(self, pending: PendingBatch) -> bool:
-        if not 0 < self.ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
+        version = self.ingress.ingress.protocol_version
+        if not 0 < version < EFFECTS_MIN_VERSION:
             return False
+        if version == 1 and self._parameters.protocol_version >= EFFECTS_MIN_VERSION:
+            # A new cluster whose first leader runs an older release is about to leave this version.
+            self._led_since = self._led_since or (self._now if self._raft.leader else 0)
+            return 0 < self._led_since <= self._now - self._parameters.leader_wait_ticks
         has_waited = bool(self._raft.leader) and self._now >= pending.leader_deadline
         return has_waited or not isinstance(pending, BlockedCommand)
 

@@ -180,6 +180,17 @@ def test_requests_before_the_first_election_get_the_newest_version() -> None:
     assert session[0][2] > bench.machine.applied_index, "in version 1, a session's ID is the index of its entry"
 
 
+def test_redis_commands_wait_for_an_older_leader_to_leave_version_1() -> None:
+    bench, passed = Bench(("node-1", "node-2", "node-3"), cluster_version=1), []
+    bench.node.commands.on_old_cluster = passed.append
+    for expected in False, True:       # a cluster that stays at that version is served after the wait
+        bench.redis(b"rpush", b"queue", b"job")
+        for _ in range(bench.node.parameters.leader_wait_ticks * 2 // 3):
+            bench.follow()
+            bench.ticks(1)
+        assert bool(passed) == expected
+
+
 # -- operations that came with a version -----------------------------------------------------------------------------
 
 
