@@ -114,10 +114,11 @@ cdef bint has_field(Collection fields, bytes field) except -1:
 
 cdef Key read_field(Context c, Arguments arguments) except *:
     """Return the value that HGET names, like `read_hashed`."""
-    cdef Value value = c.inspect_typed(arguments.at(1), KeyType.TYPE_HASH)
+    cdef Key key = arguments.at(1)
+    cdef Value value = c.inspect_typed(key, KeyType.TYPE_HASH)
     if value is None or not first_field_deadline(value.key_type, value.stored):
-        return read_hashed(c, arguments.at(1), value, 0, arguments.at(2))
-    c.workspace.borrowed = value_of(read_hash(c, arguments.at(1)), arguments[2])
+        return read_hashed(c, key, value, 0, arguments.at(2))
+    c.workspace.borrowed = value_of(read_hash(c, key), arguments[2])
     return nothing() if c.workspace.borrowed is None else borrow(c.workspace.borrowed)
 
 
