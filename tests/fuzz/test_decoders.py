@@ -36,6 +36,16 @@ def test_valid_input_is_accepted_and_corrupt_input_does_no_harm(decoder: Decoder
         decoder.run(mutate(rng.choice(seeds), rng))
 
 
+@pytest.mark.parametrize(
+    ("name", "valid", "invalid"),
+    [("replication stream", b"EOF:ab", b"EOF:"), ("execute", b"\1\0a\1\0t", b"\1\0a\xff\0t")],
+    ids=["empty end mark", "truncated permissions"],
+)
+def test_an_earlier_finding_does_no_harm(name: str, valid: bytes, invalid: bytes) -> None:
+    seed = next(seed for seed in DECODERS[name].valid_inputs() if valid in seed)
+    DECODERS[name].run(seed.replace(valid, invalid))
+
+
 def test_no_decoder_of_the_protocol_is_left_out() -> None:
     targets = "".join(path.read_text() for path in Path(__file__).parent.glob("[!t]*.py"))
     decoders = {

@@ -33,7 +33,7 @@ class SyncStream:
 
     def read_file(self, header: bytes) -> Iterator[bytes]:
         """Yield the RDB file that follows a line with its length, or with the mark at its end."""
-        if header.startswith(b"$EOF:"):
+        if header.startswith(b"$EOF:") and header[5:]:
             return self._read_until(header[5:])
         if not (header.startswith(b"$") and header[1:].isdigit()):
             raise InvalidResp(f"expected an RDB file, got {header.decode(errors='replace')!r}")
