@@ -16,7 +16,7 @@ from fastkv._core.grpc.kv_requests import Method
 from fastkv.api.etcd.errors import error_of
 from fastkv.api.etcd.kv import PROBLEMS
 from fastkv.api.etcd.schema import pb
-from fastkv.service.principal import ANONYMOUS
+from fastkv.service.principal import UNRESTRICTED
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.raw import framed
 from tests.core.tcp import FRAME_LIMIT, ObservedConnection, Server, run
@@ -25,11 +25,12 @@ ITERATIONS = 6
 """Of the event loop: enough to read, execute and reply."""
 
 
-def converse(connect, data: bytes) -> None:
-    """Send bytes to a new connection of a new server."""
+def converse(connect, data: bytes) -> int:
+    """Send bytes to a new connection of a new server, and return the number of applied entries."""
+    server = Server()
 
     async def scenario() -> None:
-        server, (near, far) = Server(), socket.socketpair()
+        near, far = socket.socketpair()
         server.ingress.protocol_version = server.ingress.newest_version = PROTOCOL_VERSION
         with near:
             near.sendall(data)
@@ -39,6 +40,7 @@ def converse(connect, data: bytes) -> None:
             transport.abort()
 
     run(scenario)
+    return server.applied_index
 
 
 def binary(server: Server) -> ObservedConnection:
@@ -55,7 +57,7 @@ def grpc(server: Server) -> GrpcConnection:
         unknown_method=Call.finish,
     )  # fmt: skip
     connection = GrpcConnection(endpoint, owner, output_limit_bytes=1 << 20)
-    connection.trust(ANONYMOUS)
+    connection.trust(UNRESTRICTED)
     return connection
 
 

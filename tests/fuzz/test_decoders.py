@@ -46,6 +46,11 @@ def test_an_earlier_finding_does_no_harm(name: str, valid: bytes, invalid: bytes
     DECODERS[name].run(seed.replace(valid, invalid))
 
 
+@pytest.mark.parametrize("name", ["binary connection", "grpc connection"])
+def test_the_requests_of_a_connection_reach_the_table(name: str) -> None:
+    assert any(map(DECODERS[name].decode, DECODERS[name].valid_inputs()))
+
+
 def test_no_decoder_of_the_protocol_is_left_out() -> None:
     targets = "".join(path.read_text() for path in Path(__file__).parent.glob("[!t]*.py"))
     decoders = {
