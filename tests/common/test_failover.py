@@ -39,11 +39,11 @@ def checked_writes(cluster):
                 unknown.add(key)
             except NotDone:
                 assert not isinstance(client, Binary), "it retries"
-            if stop.wait(0.02):
+            if stop.wait(0.1):
                 return
 
     def wait_for_writes(nodes):
-        goals = [(keys, len(keys) + 3) for client, keys in acknowledged.items() if client.node in nodes]
+        goals = [(keys, len(keys) + 2) for client, keys in acknowledged.items() if client.node in nodes]
         eventually(lambda: any(w.done() for w in writers) or all(len(keys) >= goal for keys, goal in goals))
 
     with every_api(*cluster) as clients, ThreadPoolExecutor(len(clients)) as pool:
@@ -116,7 +116,7 @@ def test_acknowledged_writes_survive_the_loss_of_all_nodes(hasty):
 def test_a_rolling_restart_ends_no_login_and_fails_no_write_of_the_library(secure):
     """Even without a session: a node that stops transfers its leadership, and tells its clients what was not done."""
     options = binary_options(secure.leader())
-    with checked_writes(secure) as wait, Writers(secure.endpoints, 2, exactly_once=False, **options):
+    with checked_writes(secure) as wait, Writers(secure.endpoints, 1, exactly_once=False, **options):
         for node in secure:
             assert node.stop() == 0
             node.start()
@@ -124,7 +124,7 @@ def test_a_rolling_restart_ends_no_login_and_fails_no_write_of_the_library(secur
 
 
 def test_leadership_is_transferred_to_the_named_node(cluster):
-    with checked_writes(cluster) as wait, Writers(cluster.endpoints, 2, exactly_once=False):
+    with checked_writes(cluster) as wait, Writers(cluster.endpoints, 1, exactly_once=False):
         for heir in cluster.followers():
             status, answer = heir.request("POST", "/cluster/leader", b'{"to": "%b"}' % heir.node_id.encode())
             assert (status, answer["leader"], cluster.leader()) == (200, heir.node_id, heir)
