@@ -129,7 +129,7 @@ class Application:
             return [Call(f"CONFIG SET maxmemory {rng.choice((1000, 20_000))} maxmemory-policy {policy}")]
         if self._uses(Feature.CLIENT_PAUSES, 0.02):
             return [Call(f"CLIENT PAUSE {rng.randint(1, 60)} {rng.choice(('WRITE', 'ALL'))}")]
-        if self._uses(Feature.LONG_REQUESTS, 0.1) and key[0] == "h":
+        if self._uses(Feature.LONG_REQUESTS, 0.3) and key[0] == "h":
             return [Call("MULTI"), self._write(key), *(self._read(key) for _ in range(25)), Call("EXEC", list)]
         if rng.random() < 0.5:      # often the last key again, before another change hides a missing invalidation
             return [self._script(self._read(rng.choice((key, self.calls[-1].key or key))))]
@@ -188,12 +188,13 @@ class Application:
             self._queued.append(call)
             return
         if call.text == "EXEC":
-            queued, self._queued = self._queued, []
+            queued = self._queued
             replies = message if isinstance(message, list) else [message] * len(queued)
             for each, reply in zip(queued, replies, strict=True):
                 self._finish(each, reply)
             if any(a.is_read and a.text == b.text and a.values != b.values for a, b in pairwise(queued)):
                 raise Violation(f"a key changes between two reads of the transaction {queued!r:.600}")
+            self._queued = []
         self._finish(call, message)
 
     def _finish(self, call: Call, reply: Any) -> None:
@@ -210,7 +211,7 @@ class Application:
             self._connection.paused_until = call.called + pause_us
         elif call.values and call.returned < self._connection.paused_until:
             raise Violation(f"{call} writes during a pause")
-        if not self.stopped:
+        if not self.stopped and not self._open and not self._queued:
             self._world.seen.add_redis_reply()
         if call.is_read:
             call.values = reply if isinstance(reply, dict) else {} if reply is None else {"": str(reply)}

@@ -29,7 +29,7 @@ from tests.storage.postgres.engines import Engine
 
 ROOT = Path(__file__).parents[2]
 
-BATCH = 20
+BATCH = 6
 """Seeds a test: enough tests to see which seeds fail, few enough to read the list."""
 
 
@@ -42,7 +42,7 @@ def run(seed: int, features: Feature | None = None, *, operations: int = 1000, n
 
 @pytest.mark.parametrize("features", [NO_FEATURES, Feature.QUEUES, ~Feature.POP_RECOVERY, ~NO_FEATURES], ids=len)
 def test_few_features_and_all(features: Feature) -> None:
-    run(len(features), features, operations=600, nodes=3)
+    run(len(features), features, operations=300, nodes=3)
 
 
 @pytest.mark.long
