@@ -130,7 +130,7 @@ class Application:
         if self._uses(Feature.CLIENT_PAUSES, 0.02):
             return [Call(f"CLIENT PAUSE {rng.randint(1, 60)} {rng.choice(('WRITE', 'ALL'))}")]
         if self._uses(Feature.LONG_REQUESTS, 0.3) and key[0] == "h":
-            return [Call("MULTI"), self._write(key), *(self._read(key) for _ in range(25)), Call("EXEC", list)]
+            return [Call("MULTI"), self._write(key), *(self._read(key) for _ in range(60)), Call("EXEC", list)]
         if rng.random() < 0.5:      # often the last key again, before another change hides a missing invalidation
             return [self._script(self._read(rng.choice((key, self.calls[-1].key or key))))]
         calls = [self._script(rng.choice((self._read, self._write, self._write))(self._key())) for _ in range(3)]

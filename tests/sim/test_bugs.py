@@ -31,7 +31,7 @@ def test_a_long_run_catches_a_bug(name: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", REVERTED)
+@pytest.mark.parametrize("name", [name for name in REVERTED if name != "one-chunk-per-timeout"])   # needs tiny chunks
 def test_ordinary_seeds_find_a_reverted_fix(name: str) -> None:
     assert seeds_until_caught(name, limit=1000, operations=600, nodes=3)
 

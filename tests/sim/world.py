@@ -16,6 +16,7 @@ import gc
 import hashlib
 from collections import deque
 from contextlib import ExitStack
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -140,7 +141,8 @@ class World:
         self.watchers = [Watcher(self, self.endpoints) for _ in range(self.plan.watchers)]
         self.applications = [Application(n, self) for n in range(self.plan.applications)]
         if Feature.KEEP_ALIVES in self.plan.features:
-            self.workers += [LeaseHolder(self.plan.workers + n, self.events, self.plan, self.endpoints) for n in (0, 1)]
+            slow = replace(self.plan, think_us=100 * MS)        # or all would be waiting when a long request begins
+            self.workers += [LeaseHolder(slow.workers + n, self.events, slow, self.endpoints) for n in range(12)]
         if Feature.POP_RECOVERY in self.plan.features:
             self.kept_pops = KeptPops(self)
             self.redis_clients = [*self.kept_pops.clients]
