@@ -582,7 +582,7 @@ def _() -> AbstractContextManager[Any]:
 
 @bug(
     "keep-alive-expires-fields", "a keep-alive lets fields expire under a long request",
-    Feature.LONG_REQUESTS | Feature.KEEP_ALIVES | Feature.FIELD_TTLS, **CALM,
+    Feature.LONG_REQUESTS | Feature.KEEP_ALIVES | Feature.FIELD_TTLS, **CALM | {"clients": 10},
 )  # fmt: skip
 def _() -> AbstractContextManager[Any]:
     def settle_time(self: StateMachine, kind: int, body: bytes) -> bytes:

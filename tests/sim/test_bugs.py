@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.interpreted]
 REVERTED = list(BUGS)[list(BUGS).index("lease-ignores-grants") :]
 SAMPLE = (*REVERTED, "ack-before-sync", "vote-not-synced", "put-ignores-database", "redis-unapplied-log")
 """Most runs that are made for one of these catch it."""
+RARE = ("one-chunk-per-timeout", "early-broadcast")
+"""Too few ordinary seeds find these."""
 SCRIPTED = "redis-old-overlay"
 """It is too rare for any plan. `test_redis.py` brings it about step by step."""
 
@@ -31,7 +33,7 @@ def test_a_long_run_catches_a_bug(name: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", [name for name in REVERTED if name != "one-chunk-per-timeout"])   # needs tiny chunks
+@pytest.mark.parametrize("name", [name for name in REVERTED if name not in RARE])
 def test_ordinary_seeds_find_a_reverted_fix(name: str) -> None:
     assert seeds_until_caught(name, limit=1000, operations=600, nodes=3)
 

@@ -155,7 +155,7 @@ SIGNS = {
 
 @pytest.mark.long
 def test_features_really_happen() -> None:
-    worlds = [run(seed, ~Feature.POP_RECOVERY, nodes=3) for seed in range(6)]
+    worlds = [run(seed, ~Feature.POP_RECOVERY, operations=500, nodes=3) for seed in range(6)]
     calls = [call for world in worlds for each in world.applications for call in each.calls if call.returned < math.inf]
     for start in ("FCALL", "EVAL ", "EVAL_RO", "HSETEX", "HPEXPIRE", "XPENDING", "FLUSHDB", "CLIENT PAUSE", "EXEC"):
         assert any(call.text.startswith(start) for call in calls), start
