@@ -18,6 +18,7 @@ pytestmark = pytest.mark.e2e
 
 
 @pytest.mark.long
+@pytest.mark.sample
 def test_a_new_cluster_has_every_feature_without_its_third_member(tmp_path: Path) -> None:
     with closing(Cluster(tmp_path)) as cluster:
         *started, late = cluster

@@ -112,6 +112,7 @@ def test_a_forward_step_does_not_shorten_the_ttl_of_a_field(tmp_path: Path, shim
 
 
 @pytest.mark.parametrize("reads", ["read-index", "lease"])
+@pytest.mark.sample
 def test_wall_clock_jumps_change_nothing(tmp_path: Path, shim: Path, reads: str) -> None:
     """No election, no stale read, no write lost or done twice, whoever's clock jumps, and whereto."""
     patient = f"raft: {{reads: {reads}, election_timeout_ms: {ELECTION_S * 1000:.0f}, heartbeat_timeout_ms: 50}}\n"

@@ -44,6 +44,7 @@ def print_as(pid: int, text: str) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.sample
 def test_up_prints_addresses_and_examples_and_stops_all_nodes(fastkv: Fastkv, number: signal.Signals) -> None:
     running = fastkv.up()
     running.wait_for("3 nodes of distributed-kv-cluster are up; node-")
