@@ -13,7 +13,7 @@ jobs:
   search:
     name: ${{ matrix.name }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 330
+    timeout-minutes: 355
     container:
       image: python:3.11-bookworm
       options: --init
@@ -26,7 +26,7 @@ jobs:
           - name: simulation-5
             run: .venv/bin/python -m tests.sim --seed today --count 1500 --operations 1000 --quiet --nodes 5
           - name: fuzzing
-            run: ./scripts/fuzz.sh --seed "$(date -u +%Y%m%d)" --seconds 180
+            run: ./scripts/fuzz.sh --seed "$(date -u +%Y%m%d)"
           - name: soak
             run: .venv/bin/python -m bench.soak --output build/soak.json
     steps:
