@@ -64,7 +64,7 @@ cdef Arguments PLACEHOLDER = Arguments([b"ping"])
 cdef class Dispatcher(BaseConnection):
     """The base of `RedisConnection`, which describes the owner."""
 
-    def take_back(self, list arguments not None, bint is_muted):
+    def resubmit(self, list arguments not None, bint is_muted):
         """Accept a command for the leader that the owner has admitted. It starts at `finish_command`."""
         add_stopped(self, command_of(arguments), Arguments(arguments))
         self.is_muted = is_muted

@@ -74,7 +74,7 @@ COMMANDS |= {
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
-TAKEN_BACK = ReplySequence()
+RESUBMITTED = ReplySequence()
 """The empty result for a command that has gone back to its connection, which replies to it and counts it."""
 
 
@@ -86,8 +86,8 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
     skipped, session.state.skip_next_reply = session.state.skip_next_reply, False
     try:
         result = await _execute(session, arguments, over_limit)
-        if result is TAKEN_BACK:
-            session.connection.take_back(arguments, skipped or session.state.replies_off)
+        if result is RESUBMITTED:
+            session.connection.resubmit(arguments, skipped or session.state.replies_off)
             return result
     except CommandError as error:
         result = error.with_traceback(None)     # a cycle through this frame would keep the arguments
@@ -187,7 +187,7 @@ async def _execute_in_engine(session: Session, command: Command, arguments: list
     request = CommandRequest([arguments], session.require_db(), session.state.protocol, tracking=session.tracking)
     is_kept = command.has(CommandTrait.POPS_ELEMENTS) and session.service.config.server.redis_pop_recovery
     if is_kept or command.find_timeout(arguments):
-        return TAKEN_BACK
+        return RESUBMITTED
     if command.may_publish:
         await session.order_script()
     if command.writes:

@@ -23,7 +23,7 @@ from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis import discovery, master, planned_failover
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
-from fastkv.api.redis.dispatch import COMMANDS, TAKEN_BACK, dispatch, observe
+from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.messaging import pubsub
@@ -347,7 +347,7 @@ class RedisServer:
             if session.queue.is_open:
                 session.queue.open(has_failed=True)
             reply, code = encode(CommandError(INTERNAL_ERROR), session.state.protocol), "INTERNAL_ERROR"
-        if result is not TAKEN_BACK:
+        if result is not RESUBMITTED:
             seconds = None if result is multi.QUEUED else time.perf_counter() - began_s
             self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, seconds)
         self._prepare_next(session)

@@ -62,7 +62,7 @@ class VersionTracker:
         self._gossip = gossip
         self._members = members
         self._quorum_since: int | None = None
-        """The tick since which this node has heard from a majority of its new cluster."""
+        """The tick since which this node has had the status of a majority of its new cluster."""
         self.prepare_bootstrap(0)
 
     @property
