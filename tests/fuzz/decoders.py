@@ -35,7 +35,9 @@ from fastkv._core.state.apply import Table
 from fastkv._core.state.system_records import load_system_state
 from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
 from fastkv.api.etcd.schema import pb
+from fastkv.api.http import params
 from fastkv.api.http.body_parser import parse_json
+from fastkv.api.http.logged_target import logged_target
 from fastkv.api.http.parser import BodyBudget, RequestParser
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.scan import Range, decode_cursor
@@ -280,6 +282,18 @@ def read_http(data: bytes) -> None:
         reader.feed(data[at : at + step])
 
 
+def read_http_parameters(data: bytes) -> None:
+    """Parse a key, a query and the value of each conditional header, which are on separate lines."""
+    key, query, header = (*data.split(b"\n"), b"", b"")[:3]
+    logged_target(b"/kv/" + key, query)
+    params.key_from_path(key)
+    parsed = params.Params(query, ("db", "consistency", "revision", "ttl", "lease", "prev", "if_revision"))
+    parsed.db(16), parsed.consistency(), parsed.read_revision(), parsed.boolean("prev"), params.expiry_param(parsed)
+    params.etag_matches(header, 7)
+    params.idempotency_key({b"idempotency-key": header})
+    params.write_condition(parsed, {b"if-match": header})
+
+
 def read_redis(data: bytes) -> None:
     """Parse RESP requests in chunks, like `read_http`."""
     reader = RedisReader(1000)
@@ -433,6 +447,10 @@ USER_INPUT = {
     "redis url": Decoder(text(parse_url), [b"rediss://a:b@localhost:1/2?ssl_cert_reqs=none"], (BadImportError,)),
 }
 JSON_REQUESTS = {
+    "http parameters": Decoder(
+        read_http_parameters, [b'a%2Fb\ndb=1&ttl=1.5&prev&consistency=stale\n"7"', b'k\nlease=9&revision=3\n"1"'],
+        (HttpError,),
+    ),
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
     "http json": Decoder(
         lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),
