@@ -88,6 +88,8 @@ def test_a_node_does_what_the_document_says(case: Any, base_url: str, session: r
         excluded.append(positive_data_acceptance)
     if response.status_code == 405 and case.operation.label == "POST /kv/{key}":
         excluded.append(positive_data_acceptance)     # one of two parameters is needed, which a schema cannot say
+    if "must be an integer" in response.text and re.search(r": \d+\.0\b", repr(case.body)):
+        excluded.append(positive_data_acceptance)     # JSON Schema cannot exclude 1.0 from the integers
     if looser or is_taken_all_the_same(query):
         excluded.append(negative_data_rejection)
     case.validate_response(response, excluded_checks=excluded)
