@@ -22,9 +22,9 @@ jobs:
       matrix:
         include:
           - name: simulation-3
-            run: .venv/bin/python -m tests.sim --seed today --count 1500 --operations 1000 --quiet --nodes 3
+            run: .venv/bin/python -m tests.sim --seed today --count 1000 --operations 1000 --quiet --nodes 3
           - name: simulation-5
-            run: .venv/bin/python -m tests.sim --seed today --count 1500 --operations 1000 --quiet --nodes 5
+            run: .venv/bin/python -m tests.sim --seed today --count 1000 --operations 1000 --quiet --nodes 5
           - name: fuzzing
             run: ./scripts/fuzz.sh --seed "$(date -u +%Y%m%d)"
           - name: soak

@@ -83,7 +83,6 @@ async def test_faults_of_links(tmp_path):
 
 
 @pytest.mark.e2e
-@pytest.mark.long
 def test_faults_of_processes(tmp_path):
     async def scenario():
         async with run_cluster(tmp_path) as cluster, AsyncClient(cluster.endpoints, timeout=60) as kv:

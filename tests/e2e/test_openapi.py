@@ -19,7 +19,7 @@ from schemathesis.specs.openapi.checks import negative_data_rejection, positive_
 from fastkv.config import parse_host_port
 from tests.framework.cluster import running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e]
 
 DOCUMENT = Path(__file__).parents[2] / "docs" / "openapi.yaml"
 EXAMPLES = 12
@@ -73,7 +73,6 @@ def session() -> Iterator[requests.Session]:
 
 @schema.exclude(operation_id=ELSEWHERE).parametrize()
 @settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
-@pytest.mark.sample
 def test_a_node_does_what_the_document_says(case: Any, base_url: str, session: requests.Session, nowhere: str) -> None:
     looser = any(map(is_a_looser_address, addresses(case).values()))
     keep_here(case, nowhere)
