@@ -34,8 +34,7 @@ from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
 
 from fastkv._core.redis.collection import open_head
-from fastkv.rdb import checksum
-from fastkv.rdb.kinds import AUX, DATABASE, DEADLINE_MS, END, EXPIRING_HASH, LIBRARY, VALKEY_EXPIRING_HASH
+from fastkv.rdb import checksum, kinds
 
 cdef enum:
     CHUNK_BYTES = 64 << 10
@@ -115,13 +114,13 @@ cdef class RdbWriter:
 
     def write_library(self, bytes source not None):
         """Write a library of functions."""
-        self.out.put_u8(LIBRARY)
+        self.out.put_u8(kinds.LIBRARY)
         put_string(self.out, borrow(source))
         end_element(self)
 
     def write_field(self, bytes name not None, bytes value not None):
         """Write a field that describes the file. Redis ignores those that it does not know."""
-        self.out.put_u8(AUX)
+        self.out.put_u8(kinds.AUX)
         put_string(self.out, borrow(name))
         put_string(self.out, borrow(value))
 
@@ -129,10 +128,10 @@ cdef class RdbWriter:
         """Write a key of a file. A deadline of 0 means none."""
         if db != self.db:
             self.db = db
-            self.out.put_u8(DATABASE)
+            self.out.put_u8(kinds.DATABASE)
             put_length(self.out, db)
         if deadline_ms:
-            self.out.put_u8(DEADLINE_MS)
+            self.out.put_u8(kinds.DEADLINE_MS)
             self.out.put_u64(deadline_ms + self.lag_ms)
         self.out.put_u8(record_kind(self, key_type, data))
         put_string(self.out, borrow(key))
@@ -140,7 +139,7 @@ cdef class RdbWriter:
 
     def end_file(self):
         """Write the end of a file."""
-        self.out.put_u8(END)
+        self.out.put_u8(kinds.END)
         write_checksum(self)
 
 
@@ -187,7 +186,7 @@ cdef int put_string(WriteBuffer out, Key text) except -1:
 
 cdef uint8_t record_kind(RdbWriter writer, uint8_t key_type, bytes data) except? 0:
     if first_field_deadline(key_type, borrow(data)):
-        return VALKEY_EXPIRING_HASH if writer.for_valkey else EXPIRING_HASH
+        return kinds.VALKEY_EXPIRING_HASH if writer.for_valkey else kinds.EXPIRING_HASH
     if key_type == KeyType.TYPE_STREAM and writer.has_active_times:
         return STREAM_WITH_ACTIVE_TIMES
     return RECORD_KINDS[key_type]
@@ -335,7 +334,7 @@ cdef class Listpack:
         return 0
 
     cdef Key finish(self) except *:
-        self.out.put_u8(END)
+        self.out.put_u8(kinds.END)
         store_u32(self.out.data, <unsigned int>self.out.length)
         store_u16(self.out.data + 4, <unsigned short>min(self.count, <Py_ssize_t>UNKNOWN_CELL_COUNT))
         return Key(self.out.data, self.out.length)

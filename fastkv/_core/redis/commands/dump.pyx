@@ -29,7 +29,7 @@ from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 from fastkv._core.redis.payload import PayloadCursor
 from fastkv._core.redis.rdb_writer import RdbWriter
-from fastkv.rdb.kinds import STRING, VALKEY_EXPIRING_HASH as VALKEY_KIND
+from fastkv.rdb import kinds
 from fastkv.rdb.values import DECODERS, INVALID_DATA
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
@@ -163,11 +163,12 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
     kind = cursor.number(1)
     if kind in UNSUPPORTED:
         raise unsupported(kind)
-    if kind == STRING:
+    if kind == kinds.STRING:
         text = cursor.string()
         c.put(key, 0, borrow(text), lease)
         return require(not cursor.left_bytes)
-    require(kind in DECODERS and (kind < VALKEY_KIND or cursor.is_from_valkey == (kind == VALKEY_KIND)))
+    valkey_kind = kinds.VALKEY_EXPIRING_HASH        # the later kinds are only Redis'
+    require(kind in DECODERS and (kind < valkey_kind or cursor.is_from_valkey == (kind == valkey_kind)))
     name, decode = DECODERS[kind]
     target, rows = create_collection(c, key, KEY_TYPES[name]), _checked_rows(c, decode(cursor))
     target.lease = lease
