@@ -4,7 +4,7 @@
 #   scripts/test.sh [TIER] [PYTEST OPTION...]
 #   scripts/test.sh PATH... [PYTEST OPTION...]    only the tests at these paths, whatever their tier
 #
-#   (default)           the short tier: linters, type checks, unit and property tests, a sample of simulations, and
+#   (default)           the short tier: linters, type checks, unit and API tests, a sample of simulations, and
 #                       three real nodes with a killed leader. Installs no system package and needs no root
 #   --quick             the short tier without type checks and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),

@@ -24,15 +24,18 @@ def endings(root, **environ):
     return {Path(file).suffix for file in files}
 
 
+@pytest.mark.integration
 def test_what_the_tests_run_is_compiled():
     assert endings(PACKAGE.parent) == {".so"}, "python setup.py build_ext --inplace"
 
 
+@pytest.mark.integration
 def test_the_sources_can_be_asked_for():
     assert endings(PACKAGE.parent, FASTKV_INTERPRETED="1") == {".py"}
 
 
 @pytest.mark.parametrize(("beside", "ending"), [("setup.py", ".py"), ("another_package.py", ".so")])
+@pytest.mark.integration
 def test_a_newer_source_counts_in_a_checkout_and_not_in_an_installation(tmp_path, beside, ending):
     shutil.copytree(PACKAGE, tmp_path / "fastkv")
     (tmp_path / beside).touch()

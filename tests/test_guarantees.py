@@ -22,11 +22,11 @@ GUARANTEES = {
     "Reads are linearizable": [
         "common/test_keys.py::test_a_write_is_immediately_visible_on_every_node_and_api",
         "faults/test_pauses.py::test_a_leader_that_was_paused_serves_nothing_stale",
-        "sim/test_simulation.py::test_seeds",
+        "sim/test_simulation.py::test_few_features_and_all",
     ],
     "A transaction is isolated": [
         "common/test_keys.py::test_a_transaction_is_isolated",
-        "sim/test_simulation.py::test_seeds",
+        "sim/test_simulation.py::test_few_features_and_all",
     ],
     "Keys do not expire early": [
         "common/test_keys.py::test_a_key_expires_but_not_early",

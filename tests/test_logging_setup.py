@@ -134,6 +134,7 @@ def test_final_messages_are_flushed_at_exit(end: str) -> None:
     assert "TypeError" in done.stderr, "what Python itself says there comes out as well"
 
 
+@pytest.mark.integration
 def test_a_process_exits_even_if_its_final_messages_are_unread() -> None:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)

@@ -159,6 +159,7 @@ provider.shutdown()
 
 
 @pytest.mark.parametrize("headers", ["Authorization: Bearer QZQ", "a=QZQ;XJX,authorization=QZQ%0AXJX"])
+@pytest.mark.integration
 def test_tracing_headers_and_urls(headers: str) -> None:
     with socket.socket() as collector:      # bound, but it refuses connections
         collector.bind(("127.0.0.1", 0))

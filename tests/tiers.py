@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 TIERS = ("short", "integration", "long")
 INTEGRATION_FIXTURES = {"server", "small_disk"}
@@ -13,7 +14,7 @@ INTEGRATION_FIXTURES = {"server", "small_disk"}
 
 
 def tier_of(item: pytest.Item) -> str:
-    """Return the test's tier. A test without markers is short."""
+    """Return the test's tier. A test without markers is short, unless it uses Hypothesis."""
     markers = {marker.name for marker in item.iter_markers()}
     if "long" in markers:
         return "integration" if is_sample(item) else "long"
@@ -22,7 +23,7 @@ def tier_of(item: pytest.Item) -> str:
     fixtures = set(getattr(item, "fixturenames", ()))
     if markers & {"e2e", "integration", "needs"} or fixtures & INTEGRATION_FIXTURES:
         return "integration"
-    return "short"
+    return "integration" if is_hypothesis_test(item.obj) else "short"
 
 
 def is_sample(item: pytest.Item) -> bool:

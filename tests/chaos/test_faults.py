@@ -55,6 +55,7 @@ async def check(cluster, observe, kind, first, second, *expected):
     assert (remaining, observe(), len(context.leader_kills)) == ([], healthy, kind == "kill-leader")
 
 
+@pytest.mark.integration
 async def test_faults_of_links(tmp_path):
     async with run_cluster(tmp_path, 5, in_process=True) as cluster:
         names, one = cluster.names, await cluster.wait_for_leader()

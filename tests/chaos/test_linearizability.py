@@ -135,6 +135,7 @@ def test_open_writes_that_cannot_be_told_apart_are_not_a_pass(history: list[Oper
     [(20, {}), (21, {"values": 2}), (22, {"counts": True}), (23, {"ending": 0.5}), (24, {"ending": 0.5, "values": 2})],
     ids=["register", "few values", "counter", "keys that end", "keys that end, few values"],
 )
+@pytest.mark.integration
 def test_agrees_with_brute_force(seed: int, kind: dict[str, Any]) -> None:
     rng = random.Random(seed)
     verdicts: Counter[Verdict] = Counter()
@@ -153,6 +154,7 @@ def test_agrees_with_brute_force(seed: int, kind: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("counts", [False, True], ids=["register", "counter"])
+@pytest.mark.integration
 def test_agrees_with_the_search_that_knows_nothing_of_revisions(counts: bool) -> None:
     """On longer histories. What revisions say beyond the plain model makes some more of them wrong, and none right."""
     rng = random.Random(21)
@@ -175,12 +177,14 @@ def test_a_long_history_with_many_open_ends_takes_few_steps(counts: bool) -> Non
     assert check(history, max_steps=5000).verdict is Verdict.LINEARIZABLE
 
 
+@pytest.mark.integration
 def test_steps_grow_with_the_length_and_not_faster() -> None:
     for length in (2_000, 20_000):
         history = Register(random.Random(23)).history(length, lost=0.02)
         assert check(history, max_steps=length).verdict is Verdict.LINEARIZABLE
 
 
+@pytest.mark.integration
 def test_a_violation_at_the_very_end_is_found_over_many_open_writes() -> None:
     history = Register(random.Random(23)).history(2_000, lost=0.02)
     end = max(o.called for o in history) + 100

@@ -49,6 +49,7 @@ def directory(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.integration
 def test_bash_completes_commands_options_and_values(directory: Path) -> None:
     done = subprocess.run(
         ["bash", "--norc", "--noprofile", "-c", DRIVE, "bash", *OFFERED],

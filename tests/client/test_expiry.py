@@ -72,6 +72,7 @@ def test_the_keys_of_a_lease_are_deleted_when_its_block_exits(address: str) -> N
             lease.check()
 
 
+@pytest.mark.integration
 def test_a_lease_is_kept_alive(address: str) -> None:
     with fastkv.connect(address) as kv, kv.lease(6) as lease:
         lowest = lease.left
@@ -84,6 +85,7 @@ def test_a_lease_is_kept_alive(address: str) -> None:
         eventually(is_renewed, within_s=30, what="more time than before")
 
 
+@pytest.mark.integration
 async def test_a_lost_lease_is_noticed_and_ends_the_block_with_an_error(address: str) -> None:
     async def hold(kv: fastkv.AsyncClient) -> None:
         async with kv.lease(6) as lease, kv.watch("lease/3") as changes:

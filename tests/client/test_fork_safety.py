@@ -80,6 +80,7 @@ def test_a_closed_client_is_closed_in_a_child_too(node: Relay) -> None:
     assert ended(use) == 0
 
 
+@pytest.mark.integration
 def test_a_fork_while_other_threads_call(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, ThreadPoolExecutor(4) as pool:
         calls = [pool.submit(kv.put, f"k{i}", "v") for i in range(500)]

@@ -6,6 +6,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
+import pytest
+
 from fastkv.chaos.polling import eventually
 from tests.framework.apis import every_api
 from tests.framework.clients import binary_client
@@ -56,6 +58,7 @@ def test_a_watch_gets_the_changes_of_every_api_in_order(cluster, api):
             assert list(islice(changes, 2)) == [(key, True), (key, False)]
 
 
+@pytest.mark.integration
 def test_a_key_expires_but_not_early(cluster):
     def measure_lifetime_s(client):
         began = time.monotonic()

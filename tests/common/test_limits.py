@@ -92,6 +92,7 @@ def test_a_leader_with_a_lower_limit_accepts_and_serves_the_values_of_others(tmp
             assert kv.delete_prefix("large") == 1
 
 
+@pytest.mark.integration
 def test_a_new_rate_limit_refuses_a_users_open_connection_and_no_other_user(secure, api):
     def set_limit(per_s):
         request = {"limits.user_requests_per_s": per_s}

@@ -165,6 +165,7 @@ def test_a_request_is_denied_unless_the_role_covers_it(node, api, user):
             assert error == expected, number
 
 
+@pytest.mark.integration
 def test_errors_about_ranges_channels_and_backups(node):
     with binary_client(node, "a") as kv, Redis(node, "a") as redis:
         for end, keys in {"c": "the key range ['a/', 'c')", None: "the key range from 'a/' onward"}.items():

@@ -30,6 +30,7 @@ def set_quota(node: Node, request: dict[str, object]) -> tuple[int, dict]:
     return node.request("POST", "/cluster/quotas", request)
 
 
+@pytest.mark.integration
 def test_the_idle_time_includes_the_reads_of_other_nodes_unless_they_do_not_touch(cluster: Cluster) -> None:
     first, second = cluster.followers()
     with redis_client(first) as observer, redis_client(second) as reader, redis_client(second) as scanner:

@@ -20,6 +20,7 @@ REFUSED = PermissionDenied, Unauthenticated
 
 
 @pytest.mark.parametrize("revocation", [{"set": "role"}, {"remove": "token"}, {"remove": "user"}], ids=str)
+@pytest.mark.integration
 def test_an_open_connection_and_its_watch_lose_access(secure, api, revocation):
     add_user(secure, name := uuid4().hex, read=["a/*"])
     node = secure.leader()
@@ -77,6 +78,7 @@ def test_a_paused_follower_refuses_the_long_poll_of_a_removed_user(secure):
 
 
 @pytest.mark.parametrize("revocation", [{"set": "role"}, {"remove": "user"}], ids=str)
+@pytest.mark.integration
 def test_a_paused_follower_delivers_no_message_from_after_a_revocation(secure, revocation):
     add_user(secure, name := uuid4().hex, read=["a/*"])
     leader, (follower, other) = secure.leader(), secure.followers()

@@ -186,6 +186,7 @@ raft:
 
 
 @pytest.mark.parametrize("character", ["\u00a0", "\u202f", "\u3000", "\u200b", "\u2060", "\u00ad", "\u202a", "\ufeff"])
+@pytest.mark.integration
 def test_an_invisible_character_anywhere_is_harmless_or_named(tmp_path: Path, character: str) -> None:
     expected, named = load(tmp_path, PASTED), 0
     for position, replaced in enumerate(PASTED):

@@ -8,6 +8,8 @@ import json
 from itertools import cycle
 from urllib.parse import quote
 
+import pytest
+
 import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.framework.cluster import Cluster, Node
@@ -67,6 +69,7 @@ def next_change(node: Node, heard: int) -> dict[str, object]:
     return change
 
 
+@pytest.mark.integration
 def test_pages_may_be_requested_from_any_node(cluster: Cluster) -> None:
     leader = cluster.leader()
     with Balancer(port := free_ports(1)[0], cluster):

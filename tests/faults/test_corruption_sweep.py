@@ -38,6 +38,7 @@ def pristine(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
+@pytest.mark.integration
 def test_every_truncation_of_the_last_records_is_detected(pristine: Path, tmp_path: Path) -> None:
     """Of the last segment that was begun, from its last three records on, at every 7th byte, and around each record."""
     path = copied(pristine, tmp_path / "copy") / NODE

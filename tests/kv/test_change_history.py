@@ -94,6 +94,7 @@ def test_a_key_is_read_at_any_revision(node):
 
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("revision", [0, 3, 40, 500])
+@pytest.mark.integration
 def test_a_scan_whose_previous_records_do_not_fit_continues_page_by_page(node, revision, reverse):
     first = request = ScanRequest(revision=revision, reverse=reverse)
     found = []

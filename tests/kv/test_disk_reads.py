@@ -34,6 +34,7 @@ def apply(machine: Harness, *entries: tuple[int, bytes]) -> tuple[bytes, int]:
 
 @pytest.mark.parametrize("is_cold", [lambda key: True, lambda key: key > b"b", lambda key: random.random() < 0.3])
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.integration
 def test_cold_keys_change_no_result(seed: int, is_cold: Callable[[bytes], bool]) -> None:
     rng = random.Random(seed)
     random.seed(seed)

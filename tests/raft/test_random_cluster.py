@@ -45,6 +45,7 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
     assert len({tuple(disk.terms()) for disk in life.disks.values()}) == 1
 
 
+@pytest.mark.integration
 def test_runs_are_eventful() -> None:
     lives = [live(seed, 3, 8000) for seed in range(6)]
     assert sum(len(life.leaders) for life in lives) > 20
@@ -102,6 +103,7 @@ def test_truncation_by_any_append_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.interpreted
+@pytest.mark.integration
 def test_a_read_without_a_round_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     replicate = leader.replicate
 

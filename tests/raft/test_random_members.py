@@ -166,6 +166,7 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
     raise AssertionError({raft.node_id: (raft.role, raft.commit_index, raft.membership) for raft in belongs(life)})
 
 
+@pytest.mark.integration
 def test_runs_are_eventful() -> None:
     lives = [live(seed) for seed in range(12)]
     assert sum(life.changed for life in lives) > 40

@@ -15,6 +15,7 @@ from tests.net.name_server import Server
 from tests.server.peers import DISK, Events, Peer, run
 
 
+@pytest.mark.integration
 def test_silent_hanging_and_foreign_addresses_hide_no_peer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialer, "TIMEOUT_S", 2.0)
 

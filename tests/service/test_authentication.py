@@ -40,6 +40,7 @@ def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -
     asyncio.run(scenario())
 
 
+@pytest.mark.integration
 def test_a_restarted_node_does_not_reject_credentials_that_may_be_in_its_log(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
 
@@ -55,6 +56,7 @@ def test_a_restarted_node_does_not_reject_credentials_that_may_be_in_its_log(mon
     asyncio.run(scenario())
 
 
+@pytest.mark.integration
 def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
     checked: list[str] = []
     monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)

@@ -130,6 +130,7 @@ def run(seed: int, rounds: int = 3) -> int:
     return overdue
 
 
+@pytest.mark.integration
 def test_a_keep_alive_in_a_backlog_of_expiries() -> None:
     assert any(run(seed, rounds=1) for seed in range(5, 20)), "no keep-alive found its lease overdue"
 

@@ -68,6 +68,7 @@ def test_pop_recovery_repeats_elements_after_long_partitions() -> None:
 
 
 @pytest.mark.parametrize("number", seeds(8, quick=1))
+@pytest.mark.integration
 def test_a_change_of_leader_causes_no_error_on_surviving_nodes(number: int) -> None:
     world = run(
         number, faults=(("crash leader", 1),), fault_us=(300 * MS, 600 * MS), changes=(("transfer", 1),),

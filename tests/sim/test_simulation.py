@@ -65,6 +65,7 @@ def test_nightly_seeds_derive_from_the_date(monkeypatch: pytest.MonkeyPatch, cap
     assert capsys.readouterr().out.startswith("seeds 1970010200000 to 1970010200000\n")
 
 
+@pytest.mark.integration
 def test_long_keys_and_databases() -> None:
     world = World(5, plan=replace(draw(5, NO_FEATURES), extended_keys=True, busy_signals=True, workers=30, watchers=15))
     world.run(operations=600)

@@ -60,6 +60,7 @@ def wait_until_released(node: InProcessNode) -> None:
         stream.join()
 
 
+@pytest.mark.integration
 def test_concurrent_backups_are_limited_and_share_the_rate_limit(node: InProcessNode) -> None:
     """The kernel is told the rate; tests/e2e/test_backup.py checks that it keeps to it."""
 
@@ -95,6 +96,7 @@ def test_no_backup_is_sent_while_replies_are_unread(node: InProcessNode) -> None
     assert len(download.stream.read()) < len(LARGE) + download.offer.nbytes
 
 
+@pytest.mark.integration
 def test_a_stalled_client_is_disconnected(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_sender, "STALLED_S", 1)
     download = Download(node).start()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import grpc
+import pytest
 
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import pb
@@ -31,6 +32,7 @@ def get(key, **fields):
     return pb.RequestOp(request_range=pb.RangeRequest(key=key, **fields))
 
 
+@pytest.mark.integration
 def test_a_transaction_finds_the_oldest_key_as_a_lock_does(etcd):
     for name in b"bca":
         etcd.call("KV/Put", key=b"lock/%c" % name, value=b"%c" % (255 - name))

@@ -112,6 +112,7 @@ def test_one_token_and_old_watches_outlast_random_kills_and_compactions(tmp_path
                     client.call("KV/Compact", metadata, revision=written[compacted := start][0])
 
 
+@pytest.mark.integration
 def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_until_it_expires():
     stored = hash_password("secret\0")
     node = Mock()

@@ -36,6 +36,7 @@ def put_all(client, keys, value=b"v"):
         client.call("KV/Txn", success=puts)
 
 
+@pytest.mark.integration
 def test_pages_from_all_nodes_show_one_revision_while_writes_continue(cluster, etcd):
     keys = [b"pages/%05d" % number for number in range(5000)]
     put_all(etcd, keys)
@@ -72,6 +73,7 @@ def test_an_invalid_sort_option_is_refused(etcd):
     assert outcome(etcd, key=b"a", range_end=b"b", sort_target=9) == expected
 
 
+@pytest.mark.integration
 def test_a_sorted_response_over_the_limit_is_refused_and_its_memory_is_released(small):
     whole = {"key": b"large/", "range_end": b"large0"}
     with EtcdClient(small.nodes[0].etcd_url) as client:

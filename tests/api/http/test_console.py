@@ -47,6 +47,7 @@ def test_no_external_resources_and_no_text_becomes_markup(path: bytes) -> None:
     assert not re.search(r"<script(?![^>]*\bsrc=)|\son\w+=|\sstyle=", text), "the policy would forbid it"
 
 
+@pytest.mark.integration
 def test_the_wheel_has_the_page(tmp_path: Path) -> None:
     """As setuptools sees the package: it is asked, in a process of its own, what it would build."""
     asked = """

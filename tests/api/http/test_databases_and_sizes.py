@@ -129,6 +129,7 @@ def test_the_longest_bounds_and_a_cursor_fit_into_one_url(api: HttpApi) -> None:
     assert keys_of(page) == [prefix + b"b"]
 
 
+@pytest.mark.integration
 def test_the_largest_value_is_stored_in_every_form(api: HttpApi) -> None:
     binary, text = random.Random(2).randbytes(VALUE_BYTES), "é" * (VALUE_BYTES // 2)
     in_base64 = {"value_base64": b64encode(binary).decode()}
@@ -159,6 +160,7 @@ def test_a_larger_raw_value_is_rejected_before_its_body_is_sent(api: HttpApi) ->
     ("last", "extra_bytes", "field"),
     [(b"\0", 0, "value"), (b"\0", 1, "value_base64"), (b"\x1f", 1, "value_base64"), (b"\t\r\n", 1, "value")],
 )
+@pytest.mark.integration
 def test_a_value_above_16_mib_is_not_repeated_and_its_control_characters_are_not_escaped(
     make_api: MakeApi, last: bytes, extra_bytes: int, field: str
 ) -> None:

@@ -67,6 +67,7 @@ def test_all_keys_are_deleted_at_one_revision(api: HttpApi) -> None:
     assert api.request("DELETE", "/kv?prefix=all0", headers=once).json["code"] == "IDEMPOTENCY_KEY_REUSED"
 
 
+@pytest.mark.integration
 def test_too_many_keys_are_deleted_in_batches_and_this_is_reported(make_api: MakeApi) -> None:
     api, count = make_api(cluster={"protocol_version": 3}), MAX_KEYS_PER_ENTRY + 1
     api.fill(f"a{number}" for number in range(count))

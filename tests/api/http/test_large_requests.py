@@ -44,6 +44,7 @@ def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: st
     return counts
 
 
+@pytest.mark.integration
 def test_the_largest_transaction_is_handled_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     stages = [
         (transaction_json, "Put"), (transactions, "write_step"), (transactions.Step, "encode"),
@@ -73,6 +74,7 @@ def test_a_pipelined_write_does_not_overtake_a_large_transaction(api: HttpApi) -
     assert json.loads(first[1])["revision"] < json.loads(second[1])["revision"]
 
 
+@pytest.mark.integration
 def test_a_watcher_receives_a_large_revision_before_the_next(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     counts = calls_per_iteration(monkeypatch, NdjsonFormat, "change")
     with api.connect() as connection, connection.makefile("rb") as stream:

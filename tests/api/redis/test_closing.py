@@ -96,6 +96,7 @@ def test_a_slow_reader_stays_connected(serve, monkeypatch, security):
             served.node.call(connection._check_output)
 
 
+@pytest.mark.integration
 def test_a_shutdown_answers_a_pipeline_that_is_still_being_sent(serve, pool, monkeypatch, security):
     monkeypatch.setattr(redis_connection, "QUIET_S", 1.0, raising=False)
     part = b"PING\r\n" * 2000
@@ -113,6 +114,7 @@ def test_a_shutdown_answers_a_pipeline_that_is_still_being_sent(serve, pool, mon
         assert closing.result() == 0
 
 
+@pytest.mark.integration
 def test_a_shutdown_does_not_make_redis_py_resend_a_pipeline(serve, pool, monkeypatch):
     monkeypatch.setattr(redis_connection, "QUIET_S", 1.0, raising=False)
 
@@ -147,6 +149,7 @@ def test_a_shutdown_waits_for_unsent_replies_but_not_for_idle_clients(serve, poo
         assert closing.result() == 0
 
 
+@pytest.mark.integration
 def test_a_shutdown_gives_up_on_a_client_that_does_not_read(serve, security):
     served = serve(limits={"request_timeout_ms": 1000}, tls=security.server)
     with security.connect(served.port) as client:

@@ -64,6 +64,7 @@ def test_a_write_that_cannot_be_stored_aborts_its_transaction(conn: Client, writ
 
 
 @pytest.mark.parametrize("first", ["PING", "CLIENT ID"])
+@pytest.mark.integration
 def test_a_transaction_is_bounded(share, first):
     conn = share(limits={"request_memory_bytes": 64 * MIB, "value_bytes": MIB, "client_frame_bytes": 4 * MIB}).connect()
     wide = ("EXISTS", *["k"] * 400_000)
@@ -128,6 +129,7 @@ def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(conn: Clie
     assert is_error(conn("CLIENT REPLY SKIP"), "not allowed inside a transaction")
 
 
+@pytest.mark.integration
 def test_a_command_in_python_limits_its_arguments_or_handles_them_in_slices(conn: Client) -> None:
     variadic = {name: each for name, each in COMMANDS.items() if each.on_session and each.arity < 0 and not each.group}
     sliced = set(b"unsubscribe punsubscribe sunsubscribe pubsub|numsub pubsub|shardnumsub".split())

@@ -80,12 +80,14 @@ def send_all_then_read(port: int, count: int) -> tuple[list[object], object]:
         return pipeline.execute(raise_on_error=False), client.get("n")
 
 
+@pytest.mark.integration
 def test_a_pipeline_longer_than_all_socket_buffers_is_answered(share):
     served = share(limits={"output_bytes": 64 << 10})
     answers, counter = send_all_then_read(served.port, 60_000)
     assert (Counter(answers), counter) == ({1: 1, b"v" * 500: 60_000}, b"1")
 
 
+@pytest.mark.integration
 def test_a_pipeline_over_the_limit_fails_and_is_not_resent(share, monkeypatch):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.05)
 
@@ -97,6 +99,7 @@ def test_a_pipeline_over_the_limit_fails_and_is_not_resent(share, monkeypatch):
 
 
 @pytest.mark.parametrize("rejected", [["MULTI", "DECR a"], ["WATCH a"], ["SELECT 1"]])
+@pytest.mark.integration
 def test_a_transaction_that_was_rejected_in_part_fails(share, monkeypatch, rejected):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.05)
 

@@ -1,11 +1,13 @@
 """The script cache acts as one across the nodes."""
 
+import pytest
 import redis
 
 from fastkv.chaos.proxy import Rule
 from tests.framework.cluster import eventually, running_cluster
 
 
+@pytest.mark.integration
 def test_no_node_fetches_a_flushed_script_from_a_distant_one(tmp_path):
     with running_cluster(tmp_path, in_process=True, proxied=True) as cluster:
         first, _, far = cluster

@@ -13,6 +13,7 @@ from tests.client.forks import ended
 from tests.framework.cluster import eventually
 
 
+@pytest.mark.integration
 def test_a_forked_child_has_no_lock_of_its_parent_s(address: str) -> None:
     with fastkv.connect(address) as kv, kv.lock("forked") as lock:
 
@@ -37,6 +38,7 @@ async def lose(kv: fastkv.AsyncClient, error: Exception | None) -> None:
         await asyncio.Event().wait()
 
 
+@pytest.mark.integration
 async def test_a_lock_that_is_revoked_ends_the_block_and_nothing_else(address: str) -> None:
     async with fastkv.AsyncClient(address) as kv:
         with pytest.raises(fastkv.LockLost):

@@ -111,6 +111,7 @@ def test_a_lease_outlives_the_checkpoint_that_a_long_request_needs():
     assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
 
 
+@pytest.mark.integration
 def test_a_lease_outlives_a_follower_s_long_work_but_not_for_ever():
     cluster = Cluster(THREE)
     cluster.hold_lock()

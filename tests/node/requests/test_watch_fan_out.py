@@ -11,6 +11,7 @@ from fastkv.node.requests import watches as module
 from tests.node.watchers import Node, Watcher
 
 
+@pytest.mark.integration
 def test_each_pump_notifies_a_limited_number_and_keeps_up_with_writes() -> None:
     node = Node()
     watchers = [Watcher(node) for _ in range(3000)]

@@ -96,6 +96,7 @@ def test_elements_for_a_disconnected_client_are_pushed_back(served, conn, pop, p
     assert ([conn(read) for read in reads], served.machine.revision) == (before, revision + 2)
 
 
+@pytest.mark.integration
 def test_an_element_is_returned_once_although_the_return_is_repeated(serve, monkeypatch):
     served = serve()
     conn = served.connect("RPUSH q job")

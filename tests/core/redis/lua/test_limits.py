@@ -28,6 +28,7 @@ def local():
     ],
     ids=["garbage", "garbage after an abort", "collect", "step", "concat", "upper"],
 )
+@pytest.mark.integration
 def test_long_work_within_lua_pauses(local, caplog, preparation, work):
     marks = []
     local.on_pause = lambda: marks.append(caplog.messages.count("Lua script: mark"))

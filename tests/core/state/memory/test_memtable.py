@@ -204,6 +204,7 @@ def test_a_table_of_many_keys_grows_in_large_chunks() -> None:
         assert list(table.items()) == sorted(records.items())
 
 
+@pytest.mark.integration
 def test_keys_with_the_same_hash_stay_distinct() -> None:
     table, keys = Memtable(), [b"%08d" % number for number in range(400_000)]     # some twenty pairs share a hash
     for key in keys:

@@ -64,6 +64,7 @@ WINDOWS = pytest.mark.parametrize("window_bytes", [0, PAGE, 3 * PAGE, 1 << 20])
 
 @WINDOWS
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.integration
 def test_a_walk_matches_the_reference(tmp_path: Path, seed: int, window_bytes: int) -> None:
     file = written(tmp_path, seed)
     content = file.read_bytes()
@@ -104,6 +105,7 @@ def damaged(content: bytes, pages: list[int], rng: random.Random) -> bytes:
 
 @WINDOWS
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.integration
 def test_corruption_detection_matches_the_reference(tmp_path: Path, seed: int, window_bytes: int) -> None:
     """Also where the damage is such that it shows in nothing but the content."""
     file = written(tmp_path, seed)
