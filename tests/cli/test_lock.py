@@ -45,7 +45,7 @@ def test_one_command_at_a_time_each_with_a_greater_token(
 def test_the_command_may_be_fastkv_itself(one_node: str, fastkv_cli: Fastkv, command: str) -> None:
     """What it is told of the lock is not taken for what a client reads from its environment."""
     given = ("jobs/d", "me") if command == "elect" else ("jobs/d",)
-    client = shlex.join([sys.executable, *fastkv_cli.program])
+    client = shlex.join([sys.executable, "-m", "fastkv"])
     inner = ("bash", "-c", f"{client} put within $FASTKV_TOKEN")
     holder = fastkv_cli.start(command, *given, "--", *inner, FASTKV_ENDPOINTS=one_node)
     assert holder.finish() == 0, holder.text
