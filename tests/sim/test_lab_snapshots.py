@@ -124,11 +124,13 @@ def test_a_member_catches_up_though_more_is_written_meanwhile_than_the_log_keeps
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_a_node_with_a_snapshot_from_before_the_first_configuration_entry_still_votes(seed: int) -> None:
+def test_a_node_with_a_snapshot_from_before_the_first_configuration_entry_still_votes(seed: int, monkeypatch) -> None:
     """Two nodes cut their logs behind the leader's first entry; what it notes of the members' disks is undecided.
 
     The snapshot names no members then. Who forgot the founders over it would not vote, and here its vote is needed.
     """
+    # Only a leader of 0.4 or earlier begins with an entry that is no membership.
+    monkeypatch.setattr("fastkv.node.cluster.versions.VersionTracker.prepare_bootstrap", lambda *_: None)
     quick = {"iteration_us": 200, "wire_us": 200, "fsync_us": 300, "detours": 0, "election_ticks": 20}
     lab = Lab(seed, nodes=5, checkpoint_age_ticks=5, **quick, **SNAPSHOTS | {"snapshot_log_bytes": 1})
     behind = lab.all[0]
