@@ -248,6 +248,7 @@ def test_no_session_command_keeps_its_arguments_uncounted(probed: Probed) -> Non
 
 
 @pytest.mark.e2e
+@pytest.mark.long
 def test_tracked_prefixes_cannot_exceed_the_budget(tmp_path: Path) -> None:
     command = pack_command(track_prefixes())
     with running_cluster(tmp_path, 1, extra="limits: {memory_bytes: 256MiB}") as cluster, ExitStack() as stack:
