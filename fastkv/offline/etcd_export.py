@@ -77,7 +77,8 @@ def _open_image(path: Path) -> Iterator[tuple[ReadRange, dict[bytes, bytes]]]:
         data, system = environment.open_db(b"data", create=False), environment.open_db(b"sessions", create=False)
         extended = environment.open_db(EXTENDED_TREE, create=False) if is_extended else None
         with environment.begin() as transaction:
-            records = {key: record for key, record in transaction.cursor(system) if key[:1] in (b"A", b"L")}
+            typed = (pair for pair in transaction.cursor(system) if len(pair[0]) != 8)      # not a session's random ID
+            records = {key: record for key, record in typed if key[:1] in (b"A", b"L")}
             yield lambda start, end: read_keys(transaction, data, extended, start, end, False), records
 
 

@@ -93,3 +93,14 @@ def test_etcdutl_reads_and_bumps_the_revision_after_deletions(tmp_path, kept):
     for file, expected in (converted, revision), (bumped, revision + 5):
         _, described = snapshot("status", str(file))
         assert (described["revision"], described["keys"]) == (expected, kept)
+
+
+@pytest.mark.e2e
+def test_a_session_is_not_mistaken_for_a_lease(tmp_path):
+    with TemporaryCluster() as cluster:
+        for _ in range(500):        # one random ID in 64 begins like the key of a lease or of the users
+            with cluster.connect() as kv:
+                kv.put("k", "v")
+        save(tmp_path / "backup", cluster.endpoints)
+    status, done = snapshot("to-etcd", str(tmp_path / "backup"), str(tmp_path / "etcd.db"))
+    assert (status, done["keys"], done["leases"]) == (0, 1, 0)
