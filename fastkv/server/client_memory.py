@@ -29,8 +29,8 @@ REPLY_COPIES = 8
 """A large value may take this multiple of its size until it is sent, as JSON does."""
 MIN_REPLY_SHARE = 1024
 """This fraction of the budget may be read per `check` as long as the clients are within their share."""
-STALL_S = 2.0
-"""Large replies wait this long for clients over their share to read as much again; then those are disconnected."""
+STALL_SHARE = 0.4
+"""For this part of the request timeout, large replies wait for clients over their share to read as much again."""
 
 
 class Evictable(Protocol):
@@ -46,13 +46,15 @@ class Evictable(Protocol):
 class ClientMemory:
     """Disconnects the clients that hold the most memory. `measure()` returns all clients with their bytes."""
 
-    def __init__(self, budget: MemoryBudget, measure: Callable[[], Iterable[tuple[int, Evictable]]]) -> None:
-        self._budget, self._measure = budget, measure
+    def __init__(
+        self, budget: MemoryBudget, measure: Callable[[], Iterable[tuple[int, Evictable]]], request_timeout_s: float
+    ) -> None:
+        self._budget, self._measure, self._stall_s = budget, measure, STALL_SHARE * request_timeout_s
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         self._next_check = self._next_sweep = self._next_count = self._stalled_at = 0.0
         self._sweep_at_bytes = 0
         self._backlog_bytes = 0
-        """What the clients held when they last made progress, or 0 if they are within their share."""
+        """The most that the clients have held since they last made progress, or 0 if they are within their share."""
         self._is_refill_due, self._reply_bytes_left = True, 0
         self._has_rlimit = has_rlimit()
         self.evicted = 0
@@ -100,9 +102,11 @@ class ClientMemory:
             if held_bytes <= self._budget.client_bytes:
                 self._backlog_bytes = 0
             elif not self._backlog_bytes or held_bytes <= self._backlog_bytes - progress_bytes:
-                self._backlog_bytes, self._stalled_at = held_bytes, began + STALL_S
+                self._backlog_bytes, self._stalled_at = held_bytes, began + self._stall_s
             elif began >= self._stalled_at:
                 self._sweep()
+            else:       # an admitted reply may be encoded only now
+                self._backlog_bytes = max(self._backlog_bytes, held_bytes)
             self._next_count = began + SWEEP_SHARE * (time.monotonic() - began)
         return self._backlog_bytes > 0
 

@@ -155,7 +155,9 @@ class Runtime:
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
         self._lag_file, self._disk, self._history_files = parts.lag_file, parts.disk, parts.history_files
         self._memory = parts.memory
-        self._client_memory = ClientMemory(parts.memory, lambda: self._clients.trim_and_measure())
+        self._client_memory = ClientMemory(
+            parts.memory, lambda: self._clients.trim_and_measure(), config.limits.request_timeout_ms / 1000
+        )
         self._scheduler = Scheduler(
             self.log, self.archive, tick_s(config), on_tick=self._client_memory.check,
             on_leadership=self._on_leadership_change, on_alarm=self._on_alarm_change, on_fatal=self._abort,

@@ -25,7 +25,7 @@ def test_growing_memory_ends_the_pause_after_a_slow_sweep(monkeypatch):
     monkeypatch.setattr(client_memory, "time", SimpleNamespace(monotonic=lambda: state.now_s))
     budget = SimpleNamespace(pressure_bytes=0, client_bytes=32 * MIB)
     with (
-        closing(client_memory.ClientMemory(budget, slow_connections)) as memory,
+        closing(client_memory.ClientMemory(budget, slow_connections, 5)) as memory,
         mmap.mmap(-1, 64 * MIB, mmap.MAP_PRIVATE) as buffers,
     ):
         assert [sweeps_after_a_check() for _ in range(2)] == [1, 1]
@@ -43,9 +43,11 @@ def test_large_replies_wait_for_clients_that_read_and_displace_those_that_do_not
         return memory.admit_reply(1)
 
     monkeypatch.setattr(client_memory, "time", SimpleNamespace(monotonic=lambda: state.now_s))
-    with closing(client_memory.ClientMemory(MemoryBudget(256 * MIB), lambda: [(state.unread, client)])) as memory:
+    with closing(client_memory.ClientMemory(MemoryBudget(256 * MIB), lambda: [(state.unread, client)], 5)) as memory:
         monkeypatch.setattr(memory, "_used_bytes", lambda: 170 * MIB)
         assert [admits_a_second_later(read=10 * MIB) for _ in range(7)] == [False] * 6 + [True]
+        state.unread = 40 * MIB     # replies that are still being encoded hide the progress at first
+        assert [admits_a_second_later(read=mib * MIB) for mib in (0, -30, 10, 10, 20)] == [False] * 4 + [True]
         assert memory.evicted == 0
         state.unread = 100 * MIB
         assert [admits_a_second_later(read=1000) for _ in range(4)] == [False, False, False, True]
