@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Kind
@@ -16,6 +18,8 @@ from tests.sim.replay_checks import ROUNDED_MS
 
 if TYPE_CHECKING:
     from tests.sim.world import World
+
+CALLED, RETURNED = attrgetter("called"), attrgetter("returned")
 
 
 def check_expiry(world: World) -> None:
@@ -43,24 +47,34 @@ def _evictions(world: World) -> list[Call]:
 def _check_field(world: World, name: str, reads: list[Call], writes: list[Call]) -> None:
     stores = {write.values[name]: write for write in writes if write.values.get(name)}
     witnesses = [*reads, *stores.values(), *(write for write in writes if write.text == "FLUSHDB")]
-    for read in reads:
-        earlier = [call for call in witnesses if call.returned < read.called]
+    witnesses.sort(key=lambda call: -call.returned)
+    writes.sort(key=RETURNED)
+    present_at = stored_at = 0
+    seen_since: dict[str | None, float] = {}
+    latest: list[Call] = []     # the last two to begin that differ in their value
+    for read in sorted(reads, key=CALLED):
+        while witnesses and witnesses[-1].returned < read.called:
+            call = witnesses.pop()
+            seen_since.setdefault(call.values.get(name), call.returned)
+            if name in call.values:
+                present_at, stored_at = max(present_at, call.called), max(stored_at, 0 if call.is_read else call.called)
+            last, *others = sorted([call, *latest], key=CALLED, reverse=True)
+            latest = [last, *(other for other in others if other.values.get(name) != last.values.get(name))][:2]
         if (value := read.values.get(name)) is None:
-            present_at = max((call.called for call in earlier if name in call.values), default=0)
-            stored_at = max((call.called for call in stores.values() if call.returned < read.called), default=0)
-            if present_at and not any(w.returned >= stored_at and _may_have_ended(world, w, read) for w in writes):
+            recent = writes[bisect_left(writes, stored_at, key=RETURNED) :]
+            if present_at and not any(_may_have_ended(world, write, read) for write in recent):
                 raise Violation(f"{name!r} has expired early, or is lost: {read} does not find it")
         elif value not in stores:
             raise Violation(f"{read} finds {name!r} with the value {value}, whose write was not done")
         else:
-            since = min((call.returned for call in earlier if call.values.get(name) == value), default=math.inf)
-            if gone := [call for call in earlier if call.called > since and call.values.get(name) != value]:
+            since = seen_since.get(value, math.inf)
+            if gone := [call for call in latest if call.called > since and call.values.get(name) != value]:
                 raise Violation(f"{name!r} has returned: {read} finds the value that was gone at {gone[0]}")
 
 
 def _may_have_ended(world: World, write: Call, read: Call) -> bool:
     """Return whether a write's TTL can have passed before a read's reply, with the tolerances of `check_time`."""
     oracle, plan = world.oracle, world.plan
-    if plan.has_wrong_wall_clocks and any(write.called <= at <= read.returned for at in oracle.wall_clock_inits):
+    if any(write.called <= at <= read.returned for at in oracle.wall_clock_inits) and plan.has_wrong_wall_clocks:
         return write.ttl_ms < math.inf      # all nodes were down, and only the wall clocks can tell for how long
     return write.ttl_ms <= (read.returned - write.called) / MS * plan.clock_rates[1] + ROUNDED_MS

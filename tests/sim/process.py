@@ -71,13 +71,27 @@ class Process:
         members = self.raft.membership.members
         self.links.reach({member.node_id: (member.raft,) for member in members if member.node_id != self.node_id})
         self.ticker.start()
+        self.world.cleanups.callback(self._release)
         if self.world.plan.applications:
             self._dispatch(self._start_redis_server)
 
+    def _release(self) -> None:
+        """End what is pending after a run. Waiters and fibers hide their cycles from the garbage collector."""
+        if not self.alive or self.world.plan.applications:
+            self.alive = False
+            asyncio._set_running_loop(self.loop)
+            self.state.close()
+            self.node.stop()
+            self.loop.close()
+        self.node.ingress.refuse_reads = 0
+        self.node.commands.ingress.open_reads()     # replaces the last batch, which has waiters too
+
+    def while_alive(self, callback: Callable[..., None]) -> Callable[..., None]:
+        """Return a callback that does nothing once the process has ended."""
+        return lambda *arguments: callback(*arguments) if self.alive else None
+
     def _start_redis_server(self) -> None:
         self.service, self.redis = build_redis_server(self)
-        self.world.cleanups.callback(self.loop.close)
-        self.world.cleanups.callback(setattr, self, "alive", False)
 
     # -- inputs --------------------------------------------------------------------------------------------------------
 
@@ -100,7 +114,7 @@ class Process:
 
     def ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object = None, db: int = 0) -> None:
         """Submit a client request."""
-        self._dispatch(self._ask, opcode, body, deliver, caller, db)
+        self._dispatch(self._ask, opcode, body, self.while_alive(deliver), caller, db)
 
     def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object, db: int) -> None:
         ingress = self.node.ingress
@@ -117,7 +131,7 @@ class Process:
     ) -> Callable[[], None]:
         """Open a watch once a read round confirms the state, as a server does. Return a function that cancels it."""
         watches: list[Watch | None] = []
-        ended = False
+        ended, notify = False, self.while_alive(notify)
 
         def begin() -> None:
             if not ended:
@@ -139,7 +153,7 @@ class Process:
 
     def admin(self, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an admin request."""
-        self._dispatch(self.node.admin, request, deliver)
+        self._dispatch(self.node.admin, request, self.while_alive(deliver))
 
     def drain(self) -> None:
         """Begin a clean stop: transfer leadership, answer the pending requests, then exit."""

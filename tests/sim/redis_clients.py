@@ -230,7 +230,7 @@ class RedisClient:
             return
         for request in requests:
             batch.add(
-                process.sink, process.sink.expect(partial(self._on_reply, request)),
+                process.sink, process.sink.expect(process.while_alive(partial(self._on_reply, request))),
                 self._commands_for(process, request), client_id=self._number,
                 flags=ClientFlag.MAY_BLOCK if request.may_block else 0,
                 watches=request.watches if request.is_transaction else None,

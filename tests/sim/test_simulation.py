@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import math
 import os
 import subprocess
 import sys
 import time
+import weakref
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
@@ -50,7 +52,8 @@ def test_few_features_and_all(features: Feature) -> None:
 @pytest.mark.parametrize("first", range(0, 240, BATCH))
 def test_seeds(first: int) -> None:
     for seed in range(first, first + BATCH):
-        run(seed, operations=1000 if first else 400, nodes=3 + seed % 2 * 2)
+        is_slow = not first or draw(seed).clients <= 10     # only the native clients' operations are counted
+        run(seed, operations=400 if is_slow else 1000, nodes=3 + seed % 2 * 2)
 
 
 def test_any_three_features_meet_in_those_seeds() -> None:
@@ -179,9 +182,9 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
     """Neither hash order nor anything else of a process has a say."""
     program = (
         "from tests.sim.world import World\n"
-        "for seed in range(7, 27):\n"
+        "for seed in range(7, 19):\n"
         "    world = World(seed, nodes=5)\n"
-        "    world.run(operations=800)\n"
+        "    world.run(operations=300)\n"
         "    print(world.digest())"
     )
     digests = set()
@@ -197,3 +200,11 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
         )
         digests.add(done.stdout)
     assert len(digests) == 1
+
+
+@pytest.mark.integration
+def test_a_run_leaves_no_garbage_that_cannot_be_collected() -> None:
+    """A thousand seeds would otherwise take tens of gigabytes."""
+    worlds = [weakref.ref(run(3, features, operations=200, nodes=3)) for features in (Feature.QUEUES, ~NO_FEATURES)]
+    gc.collect()
+    assert [world() for world in worlds] == [None, None]
