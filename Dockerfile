@@ -27,6 +27,11 @@ COPY fastkv/version.py fastkv/
 COPY fastkv/_core fastkv/_core
 RUN touch README.md && FASTKV_ONLY=core /build/bin/python setup.py --quiet build_ext --inplace
 
+COPY README.md ./
+COPY fastkv fastkv
+# --no-index: a missing package must fail the build instead of being installed unpinned.
+RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /wheels .
+
 # /build holds the build tools. /usr/local/lib/fastkv is what ships, without pip, setuptools or a compiler.
 ARG WITH
 COPY deploy/docker/*requirements.txt deploy/docker/
@@ -34,11 +39,7 @@ RUN python3 -m venv --without-pip /usr/local/lib/fastkv \
     && /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --require-hashes \
        -r deploy/docker/requirements.txt $(for extra in $WITH; do echo "-r deploy/docker/$extra-requirements.txt"; done)
 
-COPY README.md ./
-COPY fastkv fastkv
-# --no-index: a missing package must fail the build instead of being installed unpinned.
-RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
-    && /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --no-index --no-deps /wheels/*.whl \
+RUN /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --no-index --no-deps /wheels/*.whl \
     && cd /usr/local/lib/fastkv \
     && find . -name '*.so' -exec strip --strip-unneeded {} + \
     && find . \( -name '*.pyx' -o -name '*.pxd' -o -name '*.c' -o -name '*.h' -o -name '*.[ch]pp' -o -name '*.pyi' \) \
