@@ -129,8 +129,9 @@ def test_an_unresponsive_name_server_blocks_no_node(tmp_path: Path) -> None:
 
 
 def test_a_move_that_is_announced_ahead_is_not_contradicted(tmp_path: Path) -> None:
-    with running_cluster(tmp_path) as cluster:
+    with running_cluster(tmp_path, in_process=True) as cluster:
         moving = cluster.followers()[0]
+        eventually(lambda: all(member.disk for member in moving.runtime.node.raft.membership.members))
         raft_port, http_port = free_ports(2)
         asked = {"raft": f"127.0.0.1:{raft_port}", "http": f"127.0.0.1:{http_port}"}
         leader = cluster.leader()

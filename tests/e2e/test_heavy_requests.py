@@ -74,6 +74,7 @@ def receive_until(connection, wanted):
 
 @contextmanager
 def many_clients(port, request, confirmation):
+    """Connect to a node without an etcd port, which would take half of its file descriptors."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < 2 * CLIENTS + 500:
         pytest.skip(f"the open file limit of {hard} is too low for {CLIENTS} clients")
@@ -138,9 +139,8 @@ def test_thousands_of_watches_on_a_json_stream(cluster):
         assert len(list(islice(events, 3 * WATCHES))) == 3 * WATCHES
 
 
-def test_thousands_of_http_watchers(cluster):
-    eventually(lambda: cluster.leader().metric("watchers") == 0, what="the end of earlier watches")
-    with same_term(cluster) as leader:
+def test_thousands_of_http_watchers(limited):
+    with same_term(limited) as leader:
         with many_clients(leader.http_port, b"GET /watch?key=k HTTP/1.1\r\nHost: x\r\n\r\n", b"id: ") as watchers:
             for number in range(5):
                 leader.put("k", f"value {number}")
@@ -149,8 +149,8 @@ def test_thousands_of_http_watchers(cluster):
         eventually(lambda: leader.metric("watchers") == 0, what="the watchers to be gone")
 
 
-def test_thousands_of_subscribers(cluster):
-    with same_term(cluster) as leader, many_clients(leader.raft_port, b"SUBSCRIBE news\r\n", b":1\r\n") as subscribers:
+def test_thousands_of_subscribers(limited):
+    with same_term(limited) as leader, many_clients(leader.raft_port, b"SUBSCRIBE news\r\n", b":1\r\n") as subscribers:
         with redis_client(leader) as publisher:
             assert publisher.publish("news", "text") == CLIENTS
         for subscriber in subscribers:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from itertools import cycle, islice
 
 import grpc
 import pytest
 
+from fastkv.errors import NotDone
 from tests.api.etcd.client import etcd_client
 from tests.e2e.capacity import MIB
 from tests.framework.apis import APIS, Binary, Etcd, Http, Redis
@@ -42,6 +43,14 @@ class Gzip(Multiplexed):
 def put(api, node):
     with api(node, timeout_s=TIMEOUT_S) as client:
         client.put("k", VALUE)
+
+
+def put_with_retries(api, node):
+    """Each node paces only its own clients, so three can overfill the queue of a leader whose disk is slow."""
+    for _ in range(5):
+        with suppress(NotDone):
+            return put(api, node)
+    return put(api, node)
 
 
 def get(api, node):
@@ -79,7 +88,8 @@ def test_reads_on_one_api(tmp_path, api):
     ("nodes", "tls"), [(1, False), *(pytest.param(*case, marks=pytest.mark.long) for case in ((3, False), (1, True)))]
 )
 def test_writes_on_all_apis_and_nodes(tmp_path, nodes, tls):
-    check_within_budget(tmp_path, put, [Multiplexed, Gzip, Http, Redis, Binary], nodes, tls=tls)
+    request = put if nodes == 1 else put_with_retries
+    check_within_budget(tmp_path, request, [Multiplexed, Gzip, Http, Redis, Binary], nodes, tls=tls)
 
 
 def test_clients_that_stop_sending_block_no_others(tmp_path):

@@ -226,7 +226,7 @@ def _() -> AbstractContextManager[Any]:
         if self.leader_state is None:
             raise NotLeader(self.leader)
         planned = plan(self.membership, change)
-        return conf_change._append(self, self.leader_state, planned.final() if planned.outgoing else planned)
+        return conf_change.append_membership(self, self.leader_state, planned.final() if planned.outgoing else planned)
 
     return mock.patch.object(conf_change, "propose", propose)
 

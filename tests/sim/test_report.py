@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.bugs import BUGS
+from tests.sim.plan import draw
 from tests.sim.report import report
 from tests.sim.shrink import run, shrink
 
@@ -18,7 +19,8 @@ pytestmark = pytest.mark.interpreted
 @pytest.mark.sample
 def test_a_failure_is_readable_and_reproducible(bug: str, says: str) -> None:
     with BUGS[bug][1]():
-        failure = next(found for seed in range(1, 60) if (found := run(seed, 5, 2000)[1]) is not None)
+        seeds = (seed for seed in range(500) if not draw(seed).features)        # other checks would fail first
+        failure = next(found for seed in seeds if (found := run(seed, 5, 2000)[1]) is not None)
         shorter = shrink(failure, tries=10)
         told = report(shorter.world, shorter.violation)
         again = run(shorter.world.seed, 5, shorter.operations, shorter.skipped)[1]

@@ -98,14 +98,14 @@ class VersionTracker:
         raft, initial = self._raft, self._raft.membership
         if not initial or not initial.is_initial:
             return
-        heard = 1 + sum(self._gossip.status_of(peer, now) is not None for peer in raft.peers)
-        if heard < quorum.size(initial.voters):
+        reachable = 1 + sum(self._gossip.status_of(peer, now) is not None for peer in raft.peers)
+        if reachable < quorum.size(initial.voters):
             self._quorum_since = None
         elif self._quorum_since is None:
             self._quorum_since = now
         # Members that start together get time to connect. Requests that wait for a leader must not time out.
         waited = -1 if self._quorum_since is None else now - self._quorum_since
-        raft.awaits_members = heard < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
+        raft.awaits_members = reachable < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
         statuses = [status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers]
         version, limits = self._agree(statuses, is_complete=True)
         raft.first_membership = replace(self._members.with_disks(initial), version=version, limits=limits)

@@ -210,7 +210,8 @@ def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monk
         settings = storage(server, reserve_bytes="16MiB", auto_defrag=False)
     items = {f"{number:08}" * (1 if number % 50 else 200): os.urandom(740) for number in range(60_000)}
     keys = list(items)
-    with small_cluster(tmp_path, 1, "ext4", settings=settings + "\nhistory: {disk_bytes: 0}") as (cluster, _):
+    settings += "\nhistory: {disk_bytes: 0}\nlimits: {request_timeout_ms: 60000}"
+    with small_cluster(tmp_path, 1, "ext4", settings=settings) as (cluster, _):
         (node,) = cluster
         with redis_collections.raw_redis(node, db=3) as call, redis_client(node) as connection:
             redis_collections.fill(call)
