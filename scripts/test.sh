@@ -270,7 +270,9 @@ build_for_debugging() {
         FASTKV_DEBUG=1 build_extensions "$debug_copy"
 }
 
+# It is several times slower, so it omits the long tier unless a step asks for that.
 on_debug_build() (
+    tiers=(short integration)
     cd "$debug_copy" && export PYTHONPATH=$debug_copy &&
         python -c 'import os, fastkv._core as core; assert core.__file__.startswith(os.getcwd()), core.__file__' && "$@"
 )

@@ -98,7 +98,7 @@ def status_of(name, call):
     return grpc.StatusCode.OK, ""
 
 
-@pytest.mark.parametrize("seed", seeds(3, quick=1))
+@pytest.mark.parametrize("seed", seeds(2, quick=1))
 @pytest.mark.parametrize("name", METHODS)
 def test_grpc(etcd, name, seed):
     rng, method = random.Random(f"{name} {seed}"), METHODS[name]

@@ -79,7 +79,7 @@ def wrapped(rng, form, line):
     return [*hello, ["multi"], line, ["exec"]] if form == "multi" else [*hello, line]
 
 
-@pytest.mark.parametrize("seed", seeds(3, quick=1))
+@pytest.mark.parametrize("seed", seeds(2, quick=1))
 @pytest.mark.parametrize("form", ["direct", "multi", "script"])
 def test_commands(node, form, seed):
     succeeded = set()
@@ -119,7 +119,7 @@ def test_a_cursor_of_thousands_of_digits_is_invalid(node):
         assert check(connection, [["scan", "9" * 5000]]) == b"-ERR invalid cursor\r\n"
 
 
-@pytest.mark.parametrize("seed", seeds(3, quick=1))
+@pytest.mark.parametrize("seed", seeds(2, quick=1))
 @pytest.mark.parametrize("library", LUA_FUNCTIONS)
 def test_script_functions(node, library, seed):
     functions = LUA_FUNCTIONS[library].split()

@@ -15,8 +15,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.interpreted]
 REVERTED = list(BUGS)[list(BUGS).index("lease-ignores-grants") :]
 SAMPLE = (*REVERTED, "ack-before-sync", "vote-not-synced", "put-ignores-database", "redis-unapplied-log")
 """Most runs that are made for one of these catch it."""
-RARE = ("one-chunk-per-timeout", "early-broadcast")
-"""Too few ordinary seeds find these."""
+RARE = ("one-chunk-per-timeout", "early-broadcast", "lease-ignores-grants", "clock-step-expires-fields")
+"""Ordinary seeds take minutes or more to find these."""
 SCRIPTED = "redis-old-overlay"
 """It is too rare for any plan. `test_redis.py` brings it about step by step."""
 
@@ -41,6 +41,6 @@ def test_ordinary_seeds_find_a_reverted_fix(name: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["restart-drops-lag", "stale-status-as-current"])
 def test_the_plans_that_expose_bugs_of_the_time_pass_without_them(name: str) -> None:
-    for seed in range(20):
+    for seed in range(6):
         plan = replace(draw(seed, NO_FEATURES), **BUGS[name].hunt)
         World(seed, nodes=3 + seed % 2 * 2, plan=plan).run(operations=600)

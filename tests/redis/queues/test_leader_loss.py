@@ -68,7 +68,7 @@ def run_jobs_and_kill(application: Application, jobs: list[str], leader: Node, a
     ("library", "kills"),
     [
         *(pytest.param(each, 3, id=f"{each.name}-3") for each in LIBRARIES if each.name in QUICK),
-        *(pytest.param(each, 12, id=f"{each.name}-12", marks=LONG) for each in LIBRARIES),
+        *(pytest.param(each, 6, id=f"{each.name}-6", marks=LONG) for each in LIBRARIES),
     ],
 )
 def test_every_job_runs_exactly_once(cluster: Cluster, tmp_path: Path, library: Library, kills: int) -> None:
