@@ -78,7 +78,7 @@ class Cluster:
         """
 
         def ready() -> Node | None:
-            statuses = {node: node.status() for node in self if node.running}
+            statuses = {node: node.status() or _public_status(node) for node in self if node.running}
             if len(statuses) <= len(self.nodes) // 2:
                 exited = ", ".join(node.node_id for node in self if node not in statuses)
                 raise ClusterError(f"{exited} exited during startup; see the logs in {self.directory}")
@@ -105,6 +105,12 @@ def agreed_leader(statuses: dict[Node, dict[str, Any]]) -> Node | None:
         if all(status.get("nodes", {}).get(node.node_id, {}).get("is_leader") for status in statuses.values()):
             return node
     return None
+
+
+def _public_status(node: Node) -> dict[str, Any]:
+    """Return only the leader, from /health, in case the application has enabled authentication since the start."""
+    leader = None if node.headers or node.tls else node.health().get("leader")
+    return {"nodes": {leader: {"is_leader": True}}} if leader else {}
 
 
 def _is_ready(node: Node, statuses: dict[Node, dict[str, Any]]) -> bool:
