@@ -139,6 +139,7 @@ def test_thousands_of_watches_on_a_json_stream(cluster):
         assert len(list(islice(events, 3 * WATCHES))) == 3 * WATCHES
 
 
+@pytest.mark.alone
 def test_thousands_of_http_watchers(limited):
     with same_term(limited) as leader:
         with many_clients(leader.http_port, b"GET /watch?key=k HTTP/1.1\r\nHost: x\r\n\r\n", b"id: ") as watchers:
@@ -149,6 +150,7 @@ def test_thousands_of_http_watchers(limited):
         eventually(lambda: leader.metric("watchers") == 0, what="the watchers to be gone")
 
 
+@pytest.mark.alone
 def test_thousands_of_subscribers(limited):
     with same_term(limited) as leader, many_clients(leader.raft_port, b"SUBSCRIBE news\r\n", b":1\r\n") as subscribers:
         with redis_client(leader) as publisher:

@@ -119,12 +119,21 @@ def test_faults_really_happen() -> None:
     done = Counter((one.opcode, one.status) for world in worlds for worker in world.workers for one in worker.done)
     assert {(opcode, status) for opcode, status in ANSWERED if not done[opcode, status]} == set()
     assert sum(len(world.oracle.wall_clock_inits) > 1 for world in worlds) > 0, "no node knew the time after an outage"
-    times = [entry for world in worlds for _, entry in world.oracle.applied if entry.kind == Kind.ENTRY_TIME]
-    assert any(entry.body[16:] for entry in times), "no pausable lease has had an outage"
     assert sum(watcher.resumed for world in worlds for watcher in world.watchers) > 100
     assert sum(watcher.compacted for world in worlds for watcher in world.watchers) > 0
     spans = [span for world in worlds for watcher in world.watchers for span in watcher.spans]
     assert sum(change[0] == Cause.EXPIRED for span in spans for change in span.changes) > 30
+
+
+@pytest.mark.long
+def test_a_pausable_lease_has_an_outage() -> None:
+    def has_outage(seed: int) -> bool:
+        plan = replace(draw(seed, NO_FEATURES), extended_keys=True, workers=80, faults=(("crash leader", 1),))
+        world = World(seed, nodes=3, plan=plan)
+        world.run(operations=1500)
+        return any(entry.body[16:] for _, entry in world.oracle.applied if entry.kind == Kind.ENTRY_TIME)
+
+    assert any(map(has_outage, range(40)))
 
 
 ANSWERED = {
