@@ -68,7 +68,8 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
             raise CommandError(SYNTAX_ERROR)
         if session.service.protocol_version < DATABASE_MIN_VERSION:     # the engine has waited for a read round
             databases = databases[:1]
-        is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
+        async with session.timeout(Status.OUTCOME_UNKNOWN):
+            is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
     if not is_done:
         await _flush_in_batches(session, databases)
     if (tracker := session.tracker) is not None:
@@ -89,17 +90,19 @@ async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) ->
     """Delete the keys in these ranges. Return False, and delete none, if they are too many for one entry."""
     session.state.wrote = True
     kv, caller = session.service.kv, session.caller
-    async with session.timeout(Status.OUTCOME_UNKNOWN):
-        result: WriteResult | TxnResult | None
-        if len(ranges) == 1:
-            result = await try_service(lambda done: kv.write(caller, ranges[0], done), Status.TOO_MANY_KEYS)
-        else:
-            result = await try_service(lambda done: kv.transact(caller, Txn(then=ranges), done), Status.TOO_MANY_KEYS)
+    result: WriteResult | TxnResult | None
+    if len(ranges) == 1:
+        result = await try_service(lambda done: kv.write(caller, ranges[0], done), Status.TOO_MANY_KEYS)
+    else:
+        result = await try_service(lambda done: kv.transact(caller, Txn(then=ranges), done), Status.TOO_MANY_KEYS)
     return result is not None
 
 
 async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: int) -> None:
-    """Delete the keys in a range, about `batch_size` per log entry."""
+    """Delete the keys in a range, about `batch_size` per log entry.
+
+    Only the node times a deletion out, because it can tell that one which still waits for a checkpoint was not done.
+    """
     request, start = Range(keys.start, keys.end, batch_size, keys_only=True, db=keys.db), keys.start
     now = session.service.request_time
     progressed_at = now()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from itertools import count
 
 import pytest
@@ -13,6 +15,8 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import CommandError, encode
 from tests.api.redis.client import OK, Client, parse, scanned, store
 from tests.api.redis.served import Served
+from tests.framework.clients import redis_client
+from tests.framework.in_process import running_node
 
 NO_DATABASE = "ERR no database is selected because SELECT failed; select one from 0 to 15"
 
@@ -144,6 +148,25 @@ def flush_with_failures(served: Served, monkeypatch, step: str, status: Status, 
 def test_a_flush_repeats_a_batch_that_was_not_done(served, conn, monkeypatch, step, status):
     flush_with_failures(served, monkeypatch, step, status, {1, 3})
     assert conn("dbsize") == 0
+
+
+@pytest.mark.integration
+def test_a_flush_outlasts_a_slow_checkpoint(tmp_path, monkeypatch):
+    with running_node(tmp_path, storage={"memtable_bytes": "128KiB"}) as node, redis_client(node) as connection:
+        runtime, held = node.runtime, []
+        monkeypatch.setattr(runtime.store, "checkpoint", lambda *arguments: held.append(arguments))
+        connection.set("first", bytes(1 << 20))
+        node.until(lambda: held)
+        connection.set("second", bytes(1 << 20))
+        (session,) = runtime.redis.connections.values()
+        flush = asyncio.run_coroutine_threadsafe(databases._flush_in_batches(session, [0]), node.loop)
+        node.until(lambda: runtime.node._writes.pending)
+        node.call(lambda: time.sleep(0.1))      # the node's ticks now lag behind the session's clock
+        node.until(lambda: runtime.node._writes.failed)
+        monkeypatch.undo()
+        node.call(lambda: runtime.store.checkpoint(*held[0]))
+        flush.result()
+        assert connection.dbsize() == 0
 
 
 def test_a_flush_stops_at_a_batch_whose_outcome_is_unknown(served, monkeypatch):
