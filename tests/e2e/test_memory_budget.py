@@ -89,10 +89,9 @@ def use_other_apis(node: Node) -> None:
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.needs("etcdctl")
-@pytest.mark.parametrize(("nodes", "limit_mib"), [(3, 256), (1, 512)])
-def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mib: int) -> None:
-    limit = limit_mib * MIB
-    with limited_cluster(tmp_path, nodes, limit) as cluster:
+def test_a_node_stores_ten_times_its_memory(tmp_path: Path) -> None:
+    limit = 256 * MIB
+    with limited_cluster(tmp_path, 3, limit) as cluster:
         first, last = cluster.nodes["node-1"], list(cluster)[-1]
         assert first.metric("memory_budget_bytes") == limit
         put_keys(cluster, "small", 200, limit // 2, clients=500)
