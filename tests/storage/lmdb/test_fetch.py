@@ -66,6 +66,18 @@ def test_a_span_that_was_fetched_is_read_without_the_disk(
         view.close()
 
 
+def test_headers_are_fetched_without_their_values(tmp_path):
+    keys, span = [b"%03d" % number for number in range(400)], Span(b"0", b"", False, 400, 1 << 20, 32)
+    with OpenStore(tmp_path) as opened:
+        opened.write(dict.fromkeys(keys, bytes(100_000)), 1)
+        evict(tmp_path / DATA_FILE)
+        opened.store.get.fetch([span._replace(max_record_bytes=0)])
+        blocks = resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
+        opened.store.get.fetch([span])
+        assert opened.store.is_warm(span)
+        assert (resource.getrusage(resource.RUSAGE_THREAD).ru_inblock - blocks) * 512 <= 500 * resource.getpagesize()
+
+
 def test_a_store_closes_while_records_are_fetched(tmp_path: Path) -> None:
     with OpenStore(tmp_path) as opened:
         opened.write({b"k": bytes(100)}, 1)

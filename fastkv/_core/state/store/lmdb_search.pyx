@@ -14,6 +14,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memset
+from posix.mman cimport MADV_WILLNEED, madvise
 from posix.time cimport clock_gettime, timespec
 
 import mmap
@@ -74,6 +75,7 @@ cdef struct Walk:
     Py_ssize_t max_record_bytes
     Key* found                      # unless NULL, where to note the next key and its record
     uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
+    bint prefetches                 # whether to only start reading overflow pages
     int node_depth                  # the number of links followed to this node of the trie; -1 in the `data` tree
     Key trie_start                  # the span's bounds without the node's prefix; empty if unbounded
     Key trie_end
@@ -146,6 +148,9 @@ cdef class LmdbSearch(StoreLookup):
             free(at)
             free(lengths)
         for span in {each for each in wanted if not isinstance(each, bytes)}:
+            if 0 < span.max_record_bytes < self.page_bytes:
+                # A page fault also reads the pages around it, so the values would evict the headers that are wanted.
+                self.walk(span, 0, prefetches=True)
             self.walk(span, 0)
 
     cdef void touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
@@ -178,7 +183,7 @@ cdef class LmdbSearch(StoreLookup):
         start, end = bounds
         walk.start, walk.start_len = <const uint8_t*>PyBytes_AS_STRING(start), len(start)
         walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
-        walk.reverse, walk.now, walk.node_depth = False, 0 if blocking else current_epoch(), -1
+        walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, 0 if blocking else current_epoch(), -1
         walk.left, walk.left_bytes, walk.max_record_bytes = max(1, span.limit), span.limit_bytes, span.max_record_bytes
         walk.found = found = <Key*>malloc(2 * walk.left * sizeof(Key))
         if found == NULL:
@@ -201,19 +206,19 @@ cdef class LmdbSearch(StoreLookup):
         cdef int result
         if self.extended.root == NO_PAGE:
             return False
-        walk.reverse, walk.now, walk.node_depth = False, current_epoch(), -1
+        walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, current_epoch(), -1
         walk.left, walk.left_bytes, walk.max_record_bytes, walk.found = 1, 1, 0, NULL
         result = self.visit_trie_node(&walk, Key(<const uint8_t*>b"\0", ROOT_BYTES), borrow(start), borrow(end))
         return result == ON_DISK or result == CORRUPT or walk.left <= 0
 
-    cdef int walk(self, span, uint8_t now) except -2:
+    cdef int walk(self, span, uint8_t now, bint prefetches=False) except -2:
         """Traverse a span in both trees, and return a result like `visit`."""
         cdef Walk walk
         cdef Key root = Key(<const uint8_t*>b"\0", ROOT_BYTES), start, end
         cdef int found
         walk.reverse, walk.now, walk.node_depth = span.reverse, now, -1
         walk.left, walk.left_bytes = span.limit + READ_BEYOND, span.limit_bytes
-        walk.max_record_bytes, walk.found = span.max_record_bytes, NULL
+        walk.max_record_bytes, walk.found, walk.prefetches = span.max_record_bytes, NULL, prefetches
         bounds = db0_range(span.start, span.end)
         if bounds is not None and self.walk_data(walk, bounds[0], bounds[1]) == ON_DISK:
             return ON_DISK
@@ -299,6 +304,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef bint below = order_of(node, walk.start, walk.start_len) < 0
         cdef bint above = walk.end_len and order_of(node, walk.end, walk.end_len) >= 0
         cdef const uint8_t* key = node + NODE_HEADER
+        cdef uint64_t page, count
         cdef int found
         if above if walk.reverse else below:
             return FOUND
@@ -310,10 +316,11 @@ cdef class LmdbSearch(StoreLookup):
         if nbytes and load_u16(node + 4) & BIG:
             if value + 8 > leaf + self.page_bytes:
                 return CORRUPT
-            found = self.check_pages(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
+            page, count = load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1
+            found = self.prefetch(page, count) if walk.prefetches else self.check_pages(page, count, walk.now)
             if found != FOUND:
                 return found
-            value = self.map + load_u64(value) * self.page_bytes + PAGE_HEADER
+            value = self.map + page * self.page_bytes + PAGE_HEADER
         elif value + nbytes > leaf + self.page_bytes:
             return CORRUPT
         if below or above:
@@ -326,6 +333,14 @@ cdef class LmdbSearch(StoreLookup):
         if walk.left_bytes <= 0:
             walk.left = min(walk.left, <Py_ssize_t>READ_BEYOND)
         return NO_RECORD if walk.left <= 0 else FOUND
+
+    cdef int prefetch(self, uint64_t page, uint64_t count) noexcept nogil:
+        """Start reading exactly these pages. Return FOUND or CORRUPT."""
+        cdef size_t offset = page * self.page_bytes, before = offset % KERNEL_PAGE_BYTES
+        if page >= self.pages or count > self.pages - page:
+            return CORRUPT
+        madvise(<void*>(self.map + offset - before), before + count * self.page_bytes, MADV_WILLNEED)
+        return FOUND
 
     cdef int check_pages(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Return FOUND if the pages are resident, or else ON_DISK or CORRUPT. If `now` is 0, read them instead."""
