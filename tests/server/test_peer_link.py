@@ -298,8 +298,7 @@ def test_round_trips_are_measured_and_an_outstanding_reply_counts(monkeypatch: p
         links.start()
         try:
             assert await events.next() == "b linked"
-            for _ in range(2):      # the second ping leaves once the first has been answered
-                await asyncio.wait_for(peer.heard.get(), 30)
+            await until(lambda: len(peer.heard_on_second) >= 2)     # a ping leaves once the last has been answered
             assert links.round_trips_s["b"] > 0
             peer.awake = False
             while not peer.heard.empty():
