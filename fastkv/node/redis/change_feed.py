@@ -25,7 +25,9 @@ MAX_CHANGES = 25_000
 class Listener(Protocol):
     """The caches of this node's clients. It ignores the IDs of other nodes' clients."""
 
-    prefixes: tuple[bytes, ...]
+    @property
+    def prefixes(self) -> tuple[bytes, ...]:
+        """The prefixes under which it needs all changes."""
 
     @property
     def readers(self) -> Collection[bytes]:

@@ -38,7 +38,7 @@ class Invalidations:
         self._by_id: dict[int, Tracker] = {}
         self._broadcasts: set[Tracker] = set()
         self._notified: set[Tracker] = set()
-        self.prefixes: tuple[bytes, ...] = ()
+        self._prefixes: tuple[bytes, ...] | None = ()
         self.readers: Table = OrderedDict()
         self._outdated: deque[Table] = deque()
         """The tables from before a reset, until their keys are evicted."""
@@ -81,8 +81,17 @@ class Invalidations:
 
     def _update_prefixes(self, tracker: Tracker) -> None:
         if tracker.prefixes or tracker in self._broadcasts:
-            self._broadcasts = {each for each in (tracker, *self._broadcasts) if each.prefixes}
-            self.prefixes = tuple({prefix for each in self._broadcasts for prefix in each.prefixes})
+            self._prefixes = None
+            self._broadcasts.discard(tracker)
+        if tracker.prefixes:
+            self._broadcasts.add(tracker)
+
+    @property
+    def prefixes(self) -> tuple[bytes, ...]:
+        """The prefixes of all clients. They are collected on demand, because thousands may disconnect together."""
+        if self._prefixes is None:
+            self._prefixes = tuple({prefix for each in self._broadcasts for prefix in each.prefixes})
+        return self._prefixes
 
     # -- the feed ----------------------------------------------------------------------------------------------------
 

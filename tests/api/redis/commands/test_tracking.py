@@ -60,6 +60,25 @@ def test_the_mode_selects_the_keys(served, options, reads, expected):
     assert b"".join(invalidated(client)) == expected.encode()
 
 
+def test_clients_that_leave_together_do_not_each_visit_all_prefixes(served):
+    class Counted(tuple):
+        def __iter__(self):
+            visits.append(self)
+            return super().__iter__()
+
+    visits, (staying, *leaving) = [], [tracking(served, f"BCAST PREFIX {number}:") for number in range(30)]
+    tracker = served.session(staying).tracker
+    with served.node.paused():
+        tracker.prefixes = Counted(tracker.prefixes)
+        for client in leaving:
+            client.close()
+    served.node.until(lambda: len(served.server.connections) == 1)
+    assert len(visits) < 10
+    served.connect("MSET 0:key 1 1:key 1")
+    assert invalidated(staying) == [b"0:key"]
+    assert b"tracking_total_prefixes:1\r\n" in served.connect().output("INFO")
+
+
 WRITES = sorted(command.name for command in ENGINE_COMMANDS.values() if command.writes)
 CACHED_KEYS = sorted({"missing", *(key for keys in KEYS.values() for key in keys)})
 SCRIPT = "redis.call('del','s')"
