@@ -95,7 +95,7 @@ class Server:
 
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         if body.startswith(b"peer "):
-            connection.configure(Role.PEER, body[5:].decode(), FRAME_LIMIT)
+            connection.configure(Role.PEER, body[5:].decode("latin-1"), FRAME_LIMIT)
         elif body == b"client":
             connection.configure(Role.CLIENT, "", FRAME_LIMIT, address=self.rate_limiter)
         else:
