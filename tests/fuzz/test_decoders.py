@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from fastkv import wire
+from fastkv._core.codes import Status
 from tests.fuzz.decoders import DECODERS
+from tests.fuzz.redis_decoders import requests
 from tests.fuzz.target import Decoder
 
 LEFT_OUT = {
@@ -44,6 +46,11 @@ def test_valid_input_is_accepted_and_corrupt_input_does_no_harm(decoder: Decoder
 def test_an_earlier_finding_does_no_harm(name: str, valid: bytes, invalid: bytes) -> None:
     seed = next(seed for seed in DECODERS[name].valid_inputs() if valid in seed)
     DECODERS[name].run(seed.replace(valid, invalid))
+
+
+def test_a_truncated_denial_is_refused_like_any_truncated_reply():
+    with pytest.raises(ValueError, match="denial of 0 bytes"):
+        requests().deliver(bytes(4) + bytes([Status.PERMISSION_DENIED]), 0, 1)
 
 
 @pytest.mark.parametrize("name", ["binary connection", "grpc connection"])

@@ -200,6 +200,8 @@ cdef const uint8_t* deliver_reply(Waiters waiters, Py_ssize_t index, const uint8
 
 
 cdef bytes describe_denial(caller, bytes denial):
+    if len(denial) < DENIAL.size:
+        raise ValueError(f"a denial of {len(denial)} bytes is truncated")
     access, db, is_range, key_len = DENIAL.unpack_from(denial)
     start, end = denial[DENIAL.size:DENIAL.size + key_len], denial[DENIAL.size + key_len:]
     return range_denied(caller, access, start, end, db=db) if is_range else key_denied(caller, access, start, db=db)
