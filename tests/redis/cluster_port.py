@@ -46,8 +46,15 @@ def _wait_for_agreement(ports: Ports, count: int) -> list[tuple[str, int]]:
     return eventually(agreed, within_s=PATIENCE_S, what=f"{count} addresses in CLUSTER SLOTS")
 
 
+def _knows_master(cluster: Cluster, node: Node) -> bool:
+    with redis.Redis(HOST, node.raft_port) as client:
+        return client.sentinel_masters()[cluster.name]["config-epoch"] > 0
+
+
 def leading_primary(cluster: Cluster, ports: Ports) -> Node:
     """Return the primary, after making it the leader if an election has separated the two."""
+    # Until a new cluster has chosen a master, its primary is whichever node leads.
+    eventually(lambda: all(_knows_master(cluster, node) for node in cluster), what="a master")
     (_, port), *_ = _wait_for_agreement(ports, len(ports))
     (primary,) = (node for node in cluster if ports[node.node_id] == port)
     cluster.transfer_leadership(primary)
