@@ -36,6 +36,7 @@ class FailoverMonitor:
         self._timer: asyncio.Handle | None = None
         self._announced: Topology | None = None
         self._outage_since: float | None = None
+        self._checked_at = 0.0
         self._logged = False
 
     def start(self) -> None:
@@ -87,8 +88,10 @@ class FailoverMonitor:
         if serves_reads and not lacks_space:
             self._outage_since, self._logged = None, False
             return
-        since = self._outage_since = now if self._outage_since is None else self._outage_since
         grace_s = max(MIN_GRACE_S, GRACE_ELECTIONS * self._config.raft.election_timeout_ms / 1000)
+        if self._outage_since is None or now - self._checked_at > grace_s:      # it may have served before a pause
+            self._outage_since = now
+        since, self._checked_at = self._outage_since, now
         if now - since < grace_s:
             return
         if serves_reads:        # so a client that returns may stay, and the sentinel still works

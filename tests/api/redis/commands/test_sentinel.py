@@ -78,3 +78,17 @@ def test_only_a_long_outage_closes_connections(served, conn):
     assert [conn("role")[0], stale("role")[0]] == [b"slave", b"master"]
     monitor.check(healthy, now + 9)
     assert closed[2:] == [served.session(conn)], "it would not notice that the node is a master again"
+
+
+def test_a_pause_of_the_node_does_not_use_up_the_grace(served, conn):
+    conn("ping")
+    served.node.call(served.server.failover.stop)
+    closed: list[Session] = []
+    monitor = FailoverMonitor(served.server._clients, closed.append)
+    healthy, now = served.node.call(served.server._clients.masters.update), time.monotonic()
+    cut_off = healthy._replace(status=replace(healthy.status, leader=""), is_current=False)
+    for elapsed_s in (0, 10, 12):
+        monitor.check(cut_off, now + elapsed_s)
+    assert closed == []
+    monitor.check(cut_off, now + 14)
+    assert closed == [served.session(conn)]
