@@ -24,6 +24,7 @@ def test_nodes_that_know_only_their_own_ports_grow_to_five_and_shrink_to_three(t
         node.configure(cluster={"data_dir": f"{tmp_path}/data"}, raft={"election_timeout_ms": TOLERANT_ELECTION_MS})
         node.start(environment={} if node is first else {"KV_JOIN": "true"})
         request.addfinalizer(node.kill)
+        eventually(first.status, what="the first node")     # it would refuse to bootstrap beside the others' data
     eventually(lambda: first.status().get("is_leader") and all(node.status() for node in nodes), what="the nodes")
     with Writers(",".join(node.endpoint for node in nodes), exactly_once=False) as writers:
         for count, node in enumerate(nodes[1:], 2):
