@@ -140,14 +140,17 @@ def test_calls_are_in_the_metrics_and_the_overview(node, client):
     def reads():
         return sum(map(int, re.search(r'"reads": ?\[(.*?)\]', fetch("/cluster/overview"))[1].split(",")))
 
-    before = reads()
+    def not_found():
+        found = re.search(r'requests_total\{code="NOT_FOUND",op="etcd_health_check"\} (\S+)', fetch("/metrics"))
+        return float(found[1]) if found else 0
+
+    before = reads(), not_found()
     assert client.status_of(client.start("KV/Range", framed(pb.RangeRequest(key=b"k").SerializeToString()))) == OK
     client.status_of(client.start(CHECK, framed(pb.HealthCheckRequest(service="x").SerializeToString())))
     metrics = fetch("/metrics")
-    assert 'fastkv_requests_total{code="NOT_FOUND",op="etcd_health_check"} 1.0' in metrics
     assert 'fastkv_request_duration_seconds_count{op="etcd_range"}' in metrics
     assert re.search(r'fastkv_connections\{kind="etcd"\} [1-9]', metrics)
-    assert reads() == before + 1
+    assert (reads(), not_found()) == (before[0] + 1, before[1] + 1)
 
 
 def test_a_stopping_node_answers_a_call_that_crosses_its_notice(tmp_path):

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
+import redis
 
 from fastkv.chaos.ports import free_ports
 from tests.api.redis.real_redis import NEWER_SERVERS, installed
@@ -111,11 +112,13 @@ def test_following_survives_a_failover_by_sentinel(node: Node, source: Source, c
 
             eventually(knows_replica, within_s=PATIENCE_S, what="the replica")
             sentinel.call("SENTINEL", "FAILOVER", "main")
-            eventually(lambda: replica.info("role") == "master", within_s=PATIENCE_S, what="the promotion")
+            # Sentinel disconnects the clients of each server that it reconfigures.
+            patiently = {"within_s": PATIENCE_S, "ignoring": redis.ConnectionError}
+            eventually(lambda: replica.info("role") == "master", what="the promotion", **patiently)
             replica.call("SET", "k", "v")
             assert run(node, source.url, "--cutover").exit_code == 1, "it is no longer the primary"
             assert f"its primary, 127.0.0.1:{replica.port}" in follower.wait()[1]
-            eventually(lambda: source.info("master_link_status") == "up", within_s=PATIENCE_S, what="the demotion")
+            eventually(lambda: source.info("master_link_status") == "up", what="the demotion", **patiently)
             result = run(node, replica.url, "--cutover")
             assert (result.exit_code, call("GET", "k"), is_paused(source)) == (0, b"v", True), result.output
 
