@@ -21,7 +21,6 @@ Found = TypeVar("Found")
 
 STOP_TIMEOUT_S = 45.0
 POLL_S = 0.05
-TICKS = os.sysconf("SC_CLK_TCK")
 
 
 class Servers:
@@ -128,9 +127,7 @@ def _exit_on_signal(number: int, frame: object) -> NoReturn:
 
 
 def _cpu_seconds(pid: int) -> float:
-    # Skip the command name, which may contain anything. Field 14 is user time, and 15 is system time (proc(5)).
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
+    return time.clock_gettime(~pid << 3 | 2)        # the clock of clock_getcpuclockid(3); /proc rounds to 10 ms
 
 
 def _resident_bytes(pid: int) -> int:

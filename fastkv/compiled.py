@@ -14,6 +14,7 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 
 _BY_DIRECTORY = {
     "": "raft_log_types",
+    "api/binary": "peer_frames",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",
     "node": "interfaces node",
@@ -23,9 +24,9 @@ _BY_DIRECTORY = {
     "node/replication": "applier disk_budget persistence raft_io snapshot_install",
     "node/requests": "admission auth_guard batching long_work pending_writes reads recent_reads sequencer "
     "staleness watches write_path",
-    "raft": "conf_change election follower leader leader_lease leader_state leader_transfer log messages progress "
-    "quorum raft read_index ready thrifty unstable",
-    "server": "peer_link scheduler ticker",
+    "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
+    "progress quorum raft read_index ready thrifty unstable",
+    "server": "peer_link scheduler stall_monitor ticker",
     "service": "key_value request_metrics results",
     "storage/wal": "format index wal",
     "wire": "commands peer requests",

@@ -25,7 +25,7 @@ class HardState(NamedTuple):
 class Segment:
     """Consecutive log entries of one term, from `first_index` to `last_index` inclusive."""
 
-    __slots__ = ("batch", "first_index", "last_index", "nbytes", "term")
+    __slots__ = ("batch", "config", "first_index", "last_index", "nbytes", "term")
 
     def __init__(self, first_index: int, term: int, batch: EntryBatch) -> None:
         self.first_index = first_index
@@ -33,6 +33,8 @@ class Segment:
         self.term = term
         self.batch = batch
         self.nbytes = batch.nbytes
+        self.config = batch.config
+        """The encoded membership, if this is a single ENTRY_CONFIG."""
 
     def slice(self, first: int, last: int) -> Segment:
         """Return the entries `first` to `last` inclusive; `self` if that is the whole segment."""

@@ -50,6 +50,7 @@ if selected integration; then
     need curl curl command -v curl
     need git git command -v git
     need jq jq command -v jq
+    need valgrind Valgrind command -v valgrind
     need strace strace command -v strace
     need fuse3 "FUSE (fusermount3 and libfuse3)" command -v fusermount3
     need e2fsprogs mkfs.ext4 test -x /sbin/mkfs.ext4

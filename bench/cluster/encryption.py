@@ -45,11 +45,9 @@ def main() -> int:
     options = parser.parse_args()
     with common.record_results(options) as results, ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        ca = CertificateAuthority.create(directory, "benchmark", days=1)
-        ca.node("bench", WILDCARD_NODE, [], days=1)
         (directory / "admin").write_text(f"admin:{PASSWORD}\n")
         settings: dict[str, Any] = {
-            "tls": {"required": False, **{name: f"{directory}/{file}" for name, file in FILES.items()}},
+            "tls": create_certificates(directory),
             "auth": {"enabled": True, "admin_file": f"{directory}/admin"},
         }
         credentials = encode_credentials("admin", PASSWORD, "")
@@ -74,6 +72,12 @@ def main() -> int:
                     found.setdefault(operation, {}).setdefault(kind, []).append(speed)
     print(_table(found))
     return 0
+
+
+def create_certificates(directory: Path) -> dict[str, Any]:
+    """Return the `tls` settings of nodes that also accept plaintext."""
+    CertificateAuthority.create(directory, "benchmark", days=1).node("bench", WILDCARD_NODE, [], days=1)
+    return {"required": False, **{name: f"{directory}/{file}" for name, file in FILES.items()}}
 
 
 def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:

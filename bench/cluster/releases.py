@@ -6,27 +6,37 @@
 Both clusters run throughout and are measured alternately, so background load affects both equally. Memory placement
 depends on which cluster started first and affects the results, so each starts first in half of the rounds. On a shared
 machine, the nodes' CPU time per operation is more reliable than throughput.
+
+`put` and `get` use the binary protocol, and `SET` and `GET` that of Redis. `SET sparse` pauses for 6 ms after each.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import socket
 import statistics
 import sys
+import tempfile
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 from bench.cluster import common
+from bench.cluster.encryption import create_certificates
 from bench.cluster.nodes import CHECKOUT, Nodes, running
+from fastkv._core.loadgen.redis_workload import RedisWorkload
 from fastkv.loadgen import runner
 from fastkv.loadgen.runner import Workload
+from fastkv.loadgen.tls import LoadTls
 
 KEYS = 100_000
 IN_FLIGHT: Mapping[str, tuple[int, int]] = {"c1": (1, 1), "c64": (64, 1), "c64x16": (64, 16)}
 """The number of connections, and of requests in flight on each."""
-LOADS = tuple(f"{operation} {name}" for operation in ("put", "get") for name in IN_FLIGHT)
+REDIS_OPERATIONS = {"SET": "put", "GET": "get"}
+LOADS = (*(f"{each} {name}" for each in ("put", "get", *REDIS_OPERATIONS) for name in IN_FLIGHT), "SET sparse")
+SPARSE_PAUSE_S = 0.006
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +58,12 @@ def main() -> int:
         "--settings", type=json.loads, default={}, metavar="JSON",
         help="settings for this checkout, e.g. to disable a feature the other lacks: '{\"history\": {\"bytes\": 0}}'",
     )  # fmt: skip
+    parser.add_argument("--tls", action="store_true", help="encrypt the traffic of peers and clients")
     common.add_postgres_option(parser)
     options = parser.parse_args()
     options.settings |= common.storage_settings(options)
-    with common.record_results(options) as results:
+    with common.record_results(options) as results, tempfile.TemporaryDirectory() as certificates:
+        options.shared = {"tls": create_certificates(Path(certificates))} if options.tls else {}
         found: dict[str, list[dict[str, Result]]] = {name: [] for name in options.loads.split(",")}
         results["rounds"] = found
         for half in range(2):
@@ -75,7 +87,7 @@ def _half(
     options: argparse.Namespace, found: Mapping[str, list[dict[str, Result]]], *, other_first: bool, rounds: int
 ) -> None:
     checkouts = {"other": options.other.resolve(), "this": CHECKOUT}
-    settings = {"other": {}, "this": options.settings}
+    settings = {"other": options.shared, "this": options.shared | options.settings}
     first, second = checkouts if other_first else reversed(checkouts)
     with (
         running("releases", options.data_dir, checkout=checkouts[first], settings=settings[first]) as one,
@@ -93,14 +105,33 @@ def _half(
 
 
 def _measure(nodes: Nodes, operation: str, name: str, seconds: float, seed: int) -> Result:
-    connections, depth = IN_FLIGHT[name]
+    leader = nodes.leader()
     before = sum(nodes.servers.cpu_seconds().values())
-    result = runner.run(
-        nodes.leader().endpoint, Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=connections,
-        depth=depth, count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed + 1,
-    )  # fmt: skip
-    cpu_us = 1e6 * (sum(nodes.servers.cpu_seconds().values()) - before)
-    return Result(result["throughput"], cpu_us / (result["throughput"] * result["seconds"]))
+    if name == "sparse":
+        count = _send_sparsely((leader.host, leader.raft_port), seconds)
+    else:
+        connections, depth = IN_FLIGHT[name]
+        kind = RedisWorkload if operation in REDIS_OPERATIONS else Workload
+        result = runner.run(
+            leader.endpoint, kind({REDIS_OPERATIONS.get(operation, operation): 1}, keys=KEYS, value_bytes=128),
+            connections=connections, depth=depth, count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed + 1,
+            tls=LoadTls(nodes.settings["tls"]["ca"]) if "tls" in nodes.settings else None,
+        )  # fmt: skip
+        count, seconds = result["throughput"] * result["seconds"], result["seconds"]
+    return Result(count / seconds, 1e6 * (sum(nodes.servers.cpu_seconds().values()) - before) / count)
+
+
+def _send_sparsely(address: tuple[str, int], seconds: float) -> int:
+    """Send SETs in plaintext with a pause after each, and return their number."""
+    count, deadline = 0, time.monotonic() + seconds
+    with socket.create_connection(address) as connection:
+        while time.monotonic() < deadline:
+            connection.sendall(b"*3\r\n$3\r\nSET\r\n$16\r\n%016d\r\n$128\r\n%0128d\r\n" % (count, count))
+            if (reply := connection.recv(1024)) != b"+OK\r\n":
+                raise RuntimeError(f"SET failed: {reply!r}")
+            count += 1
+            time.sleep(SPARSE_PAUSE_S)
+    return count
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ import pytest
 
 from bench.micro.data import SIZES, batch_of
 from bench.micro.measure import Measure
+from fastkv._core.codes import FRAME_HEADER_BYTES
 from fastkv._core.log.append_entries import encode_append, fill, parse_append
 from fastkv._core.log.entry import EntryBatch
 from fastkv.raft_log_types import Segment
@@ -20,14 +21,14 @@ def bench_encode_append(measure: Measure, size: int) -> None:
     """Encode on the leader. The batch's checksum is already cached from the WAL write."""
     batches = [(TERM, batch_of(size))]
     assert batches[0][1].checksum
-    body = measure.repeat(lambda: encode_append(TERM, 99, TERM, 99, 90, 0, batches), operations=size)
-    assert parse_append(body)[6][0][1] == batches[0][1]
+    frame = measure.repeat(lambda: encode_append(TERM, 99, TERM, 99, 90, 0, batches), operations=size)
+    assert parse_append(frame[FRAME_HEADER_BYTES:])[6][0][1] == batches[0][1]
 
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_parse_append(measure: Measure, size: int) -> None:
     """Parse on the follower: one copy, validation of the entries, and the checksum."""
-    body = encode_append(TERM, 99, TERM, 99, 90, 0, [(TERM, batch_of(size))])
+    body = encode_append(TERM, 99, TERM, 99, 90, 0, [(TERM, batch_of(size))])[FRAME_HEADER_BYTES:]
 
     def parse() -> EntryBatch:
         return parse_append(body)[6][0][1]

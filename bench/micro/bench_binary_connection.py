@@ -9,7 +9,7 @@ import pytest
 from bench.micro.data import batch_of, numbers
 from bench.micro.frontend import LIMIT_BYTES, SHAPES, Frontend, get_stream, put_stream
 from bench.micro.measure import Measure
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
 from fastkv._core.frontend.binary_connection import Role
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append_entries import encode_append
@@ -107,7 +107,7 @@ def bench_receive_appends_of_a_peer(measure: Measure) -> None:
     frontend = Frontend(1)
     (connection,) = frontend.connections
     connection.configure(Role.PEER, "b", LIMIT_BYTES)
-    body = encode_append(3, 99, 3, 99, 90, 0, [(3, batch_of(16))])
+    body = encode_append(3, 99, 3, 99, 90, 0, [(3, batch_of(16))])[FRAME_HEADER_BYTES:]
     stream = encode_frame(Opcode.APPEND, 0, 0, 0, body) * 16
 
     def receive() -> int:

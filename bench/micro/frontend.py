@@ -110,7 +110,7 @@ class Frontend:
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         raise AssertionError(f"unexpected opcode {opcode:#x}")
 
-    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
+    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes, is_alone: bool) -> None:
         self.peer_frames += 1
 
     def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:

@@ -225,8 +225,9 @@ class ServerSettings:
         Rule(
             str,
             "The read consistency of Redis clients until they send READONLY or READWRITE. A stale read is served from "
-            "this node's state and may miss writes from other connections.",
-            choices=("linearizable", "stale"),
+            "this node's state and may miss writes from other connections. With lease, the leader answers without "
+            "asking the followers, which relies on clocks, like raft.reads.",
+            choices=("linearizable", "lease", "stale"),
         ),
     )
     redis_version: str = setting(

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from fastkv._core.state.apply import Table
 from fastkv.kv.change_history import ChangeHistory
@@ -39,7 +40,7 @@ SLOW_RETRIES = 30
 MIRROR_ROWS_PER_DELAY, MIRROR_ROW_BYTES = 1000, 4096
 """A checkpoint for the mirror waits one more delay for this many rows. A large row counts once per this many bytes."""
 
-PAGE_BYTES = 4096
+PAGE_BYTES: Final = 4096
 """A checkpoint may copy a page of the store for each key that it changes."""
 
 IN_FLIGHT_MARGIN_BYTES = 128 << 20
@@ -81,6 +82,7 @@ class Checkpointer:
     ) -> None:
         self._policy, self._store, self._table, self._history = policy, store, table, history
         self._scan_views, self._applied_meta = scan_views, applied_meta
+        self._memtable_bytes = policy.memtable_bytes
         self.stored_index = store.meta.applied_index
         """Index of the last entry in the store. Recovery needs only the log after it."""
         self.log_bytes = 0
@@ -160,7 +162,8 @@ class Checkpointer:
     @property
     def over_limit(self) -> bool:
         """Whether to refuse writes because checkpoints are failing or falling behind."""
-        return self._table.active_bytes > self._hard_limit_bytes
+        active_bytes = self._table.active_bytes
+        return active_bytes > self._memtable_bytes and active_bytes > self._hard_limit_bytes      # the cheap test first
 
     @property
     def is_stalled(self) -> bool:
@@ -174,7 +177,7 @@ class Checkpointer:
         A leader that is `over_limit` refuses writes, but a follower keeps receiving entries if only its own checkpoints
         fail.
         """
-        return self._table.active_bytes > self._hard_limit_bytes + self._policy.margin_bytes
+        return self.over_limit and self._table.active_bytes > self._hard_limit_bytes + self._policy.margin_bytes
 
     @property
     def holds_entries(self) -> bool:

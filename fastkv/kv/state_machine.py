@@ -129,39 +129,45 @@ class StateMachine:
         """
         if first != self.applied_index + 1:
             raise AssertionError(f"cannot apply entry {first} after entry {self.applied_index}")
-        batch = segment.batch
-        start = first - segment.first_index
-        table, fiber, blocking = self.table, self._applying, self.ticket > 0
-        if fiber is None:
-            if blocking:         # this entry's records have been fetched
-                last = first
-            fiber = Fiber(table.apply, batch, start, last - segment.first_index + 1, first, results, blocking)
-            self._results = results
-        was_applying, self.ticket, table.is_applying, self._applying = table.is_applying, 0, False, None
-        if not table.run(fiber):
-            table.is_applying, self._applying = True, fiber
-            if table.fetch_queue:
-                self.ticket = self.disk_reader.request_fetch()
-            return self.applied_index
-        if was_applying:
-            table.work = max(table.work, table.slice_work)      # reads and watchers go before the next entry
-            if results is None and self._results is not None:   # their receiver has given up meanwhile
-                self._results.clear()
-        stop: int = fiber.result
+        table, start, stop = self.table, first - segment.first_index, last - segment.first_index + 1
+        if self._applying is None and not self.ticket and not table.may_pause(segment.batch):
+            stop = table.apply(segment.batch, start, stop, first, results, False)
+        else:
+            if self._applying is None and self.ticket:      # only this entry's records have been fetched
+                last, stop = first, start + 1
+            stop = self._apply_in_fiber(segment, start, stop, results)
         if stop <= last - segment.first_index and table.fetch_queue:
             self.ticket = self.disk_reader.request_fetch()
         if stop == start:
             return self.applied_index
         last = segment.first_index + stop - 1
-        if (membership := batch.config) is not None:
-            self._set_membership(membership)
+        if segment.config is not None:
+            self._set_membership(segment.config)
         self.applied_index = table.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
-        self.checkpointer.log_bytes += segment.nbytes * (last - first + 1) // batch.count
+        self.checkpointer.log_bytes += segment.nbytes * (stop - start) // (segment.last_index - segment.first_index + 1)
         if self.on_applied is not None:
             self.on_applied(segment, first, last)
         return last
+
+    def _apply_in_fiber(self, segment: Segment, start: int, stop: int, results: WriteBuffer | None) -> int:
+        """Start or resume `Table.apply`. Return its result, or `start` if it has paused."""
+        table, fiber = self.table, self._applying
+        if fiber is None:
+            first = segment.first_index + start
+            fiber = Fiber(table.apply, segment.batch, start, stop, first, results, self.ticket > 0)
+            self._results = results
+        was_applying, self.ticket, table.is_applying, self._applying = table.is_applying, 0, False, None
+        if not table.run(fiber):
+            table.is_applying, self._applying = True, fiber
+            return start
+        if was_applying:
+            table.work = max(table.work, table.slice_work)      # reads and watchers go before the next entry
+            if results is None and self._results is not None:   # their receiver has given up meanwhile
+                self._results.clear()
+        reached: int = fiber.result
+        return reached
 
     def _meta(self) -> StoreMeta:
         index, term = self.applied_index, self.applied_term

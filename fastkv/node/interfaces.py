@@ -92,6 +92,8 @@ class NodeParameters:
     """The interval at which a busy node checks for membership updates to propose."""
     loaded_ticks: int = 1
     """The interval of maintenance under load."""
+    sparse_ticks: int = 1
+    """The interval of maintenance while requests are few and small."""
     idle_ticks: int = 1
     """The maintenance interval of an idle node."""
     clock_drift: float = 0.001
@@ -100,6 +102,8 @@ class NodeParameters:
     """How long a leader's disk may lack entries that a majority has before it transfers leadership."""
     lease_reads: bool = False
     """Whether the leader serves all linearizable reads from its lease, not only those that request it."""
+    redis_lease_reads: bool = False
+    """Whether it serves those of Redis clients from its lease."""
     raft_address: str = ""
     http_address: str = ""
     configured: Mapping[str, str] = field(default_factory=dict)

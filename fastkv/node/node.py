@@ -9,6 +9,9 @@ Each event (a peer's frame, a client's request, a tick, a durable write) updates
 3. Committed entries are applied, and their results are routed to the waiting clients.
 4. Confirmed reads are served, and all responses and messages are flushed.
 5. Background work runs: checkpoints, watch notifications and status gossip.
+
+A pump runs only the steps for which work is *pending*. A Raft message that arrives alone has nothing to be batched
+with, so it takes a shorter way through the same steps; see `_handle_append` and `_handle_raft`.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.limits import RequestLimits
-from fastkv._core.redis.command_ingress import CommandIngress
+from fastkv._core.redis.command_ingress import CommandIngress, Pending
 from fastkv._core.redis.engine import Engine
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
@@ -68,14 +71,22 @@ _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)
 _MAX_READIES: Final = 8
 """The number of Raft's `Ready` objects that one pump processes."""
+MAX_UNAPPLIED_BYTES: Final = 32 << 10
+"""A follower persists this much without a pump."""
+
+# The kinds of pending work. Raft reports its own through `has_ready`.
+_WRITES: Final = int(Pending.PENDING_WRITES)
+_READS: Final = int(Pending.PENDING_READS)
+_COMMANDS: Final = int(Pending.PENDING_COMMANDS)
+_BACKGROUND: Final = int(Pending.PENDING_BACKGROUND)
 
 
 class Node:
     """One member of the cluster.
 
-    The node calls `wake` to request a pump, and the caller must then call `pump` once, soon. Times are in ticks,
-    counted by `tick`. Only leases and ages use `clock`, which returns monotonic nanoseconds and keeps running while the
-    process is paused or the machine is suspended.
+    The node calls `wake` to request a pump, and the caller must then call `pump` once, soon. `pump_now` allows the
+    caller to do that before it returns. Times are in ticks, counted by `tick`. Only leases and ages use `clock`, which
+    returns monotonic nanoseconds and keeps running while the process is paused or the machine is suspended.
 
     `on_members` receives the peers and their addresses. `on_removed` is called when this node is removed from the
     cluster. `on_bootstrap_rejected` is called if the cluster rejects this node as an initial member, although its
@@ -96,6 +107,7 @@ class Node:
         wall_ms: Callable[[], int] = lambda: 1,
         lag_record: LagRecord | None = None,
         disk: Disk | None = None,
+        pump_now: Callable[[], None] | None = None,
         count_time: Callable[[], None] = lambda: None,
         on_members: Callable[[Addresses], None] = lambda addresses: None,
         on_removed: Callable[[str], None] = lambda text: None,
@@ -110,7 +122,11 @@ class Node:
         """The ticks that count towards the timeouts of requests: those without a long request."""
         self.leadership = Leadership(raft.role, raft.leader, raft.term)
         """As of the last pump. Each change creates a new object, so an identity check detects it."""
-        self._on_removed, self._wake, self._count_time = on_removed, wake, count_time
+        self._on_removed, self._count_time = on_removed, count_time
+        self._pump_soon, self._pump_now = wake, pump_now or wake
+        self._pending = _BACKGROUND
+        self._unapplied_bytes = 0
+        """What this follower has appended since its last pump. Meanwhile, committed entries do not cause one."""
 
         # Each component receives its dependencies, which are created before it. Other events go through the node.
 
@@ -149,6 +165,7 @@ class Node:
             databases=parameters.databases, seed=(parameters.disk ^ clock()) % (1 << 64),
         )  # fmt: skip
         command_ingress = CommandIngress(self.ingress, engine, self._reads.read_time)
+        command_ingress.has_lease = self._reads.has_lease if parameters.redis_lease_reads else None
         self._command_leader = CommandLeader(
             parameters, raft, machine, transport, command_ingress,
             time=self.time, guard=guard, writes=self._writes, gossip=self._gossip, sequencer=sequencer,
@@ -163,7 +180,7 @@ class Node:
             gossip=self._gossip, run=self.time.read_clocks().run,
         )  # fmt: skip
         self._admin = Admin(parameters, raft, machine, transport, guard)
-        machine.disk_reader.on_done = machine.history.wake = wake
+        machine.disk_reader.on_done = machine.history.wake = self._wake
         self._members = Members(
             parameters, raft, self._gossip, Membership.decode(machine.membership),
             on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
@@ -174,7 +191,7 @@ class Node:
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
         # The local disk: pending writes, leader eligibility, snapshots and admission control.
         self._sender = RaftSender(raft, transport, self._staleness)
-        self._persistence = Persistence(raft, log, self._sender.send)
+        self._persistence = Persistence(raft, log, self._sender)
         self._last_ticket = log.durable_ticket
         self._checkpoint_due = self._campaigns_first = False
         self._eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
@@ -195,7 +212,7 @@ class Node:
         engine.set_revision_clock(self._recent_reads.seconds_since)
         self.idle = IdleTracker(
             parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installer,
-            self._eligibility, self.commands,
+            self._eligibility, self.commands, self.batcher,
         )  # fmt: skip
         self._one_way_links = OneWayLinks(transport, parameters.status_expiry_ticks)
         self._readiness = ReadinessTracker(
@@ -214,6 +231,11 @@ class Node:
         self._admission.update(self.now)
 
     # -- events --------------------------------------------------------------------------------------------------------
+
+    def _wake(self) -> None:
+        """Request a pump that includes the background work."""
+        self._pending |= _BACKGROUND
+        self._pump_soon()
 
     def tick(self, passed: int = 1) -> None:
         """Advance the logical clock by `passed` ticks. Maintenance runs less often when idle or under load."""
@@ -234,12 +256,13 @@ class Node:
             self._maintained_at = self.now
             return
         self._sender.send_early()
-        if raft.has_ready():
-            self._wake()
+        if raft.has_ready(not self._unapplied_bytes):
+            self._pump_soon()
 
     def _run_maintenance(self, passed: int) -> None:
         """Run the periodic work. `passed` is the number of ticks since the previous run."""
         raft, before = self.raft, self.now - passed
+        self._pending |= _BACKGROUND
         self.log.poll(passed)
         self._persistence.release()
         self.machine.tick(passed)
@@ -267,7 +290,7 @@ class Node:
         if self._admission.disk_full and self._admission.others_have_room:
             self._eligibility.on_disk_full(self.now, self._gossip.peers_with_space(raft.peers, self.now))
         self._broadcast_status()
-        self.idle.maintenance_done(is_awaited=self._admission.needs_pause)
+        self.idle.maintenance_done(is_awaited=self._admission.needs_pause, is_disk_short=self._admission.disk_state > 0)
         if self.now // self.parameters.member_update_ticks != before // self.parameters.member_update_ticks:
             self._members.record_disks()
             if not self._admin.has_scheduled_change:        # these would make the scheduled change fail
@@ -279,15 +302,18 @@ class Node:
             or self.time.ms_until_expiry() <= 0 or self.watches.has_backlog or has_commands or self._applier.can_apply
         ):  # fmt: skip
             self._wake()
-        self.transport.flush()
+        self._sender.flush()
 
     def durable(self) -> None:
         """Send the messages that waited for newly durable log writes. On a follower, that usually needs no pump."""
         self._persistence.release()
-        self.transport.flush()
-        self._poll_commit()
-        if self._checkpoint_due or self._installer.busy or self._needs_pump():
+        self._sender.flush()
+        if not self._unapplied_bytes:
+            self._poll_commit()
+        if self._checkpoint_due or self._installer.busy:
             self._wake()
+        elif self._needs_pump():
+            self._pump_now()
 
     def disk_measured(self) -> None:
         """Act on a new measurement of the disk without waiting for the next maintenance, if the disk is filling."""
@@ -300,29 +326,68 @@ class Node:
         self.raft.is_contended = is_contended
 
     def _poll_commit(self) -> None:
+        if self.raft.leader_state is not None or self.raft.log.durable_index <= self.raft.commit_index:
+            return
         is_watched = self._prompt_watches and (len(self.watches) > 0 or self.commands.has_subscribers())
         if is_watched or self.commands.has_cached_keys:
             self._reads.poll_commit()
 
     def _needs_pump(self) -> bool:
-        return self.raft.has_ready() or self._persistence.request_notification()
+        return self.raft.has_ready(not self._unapplied_bytes) or self._persistence.request_notification()
 
-    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
+    def peer_frame(
+        self, node_id: str, opcode: int, code: int, request_id: int, body: bytes, is_alone: bool = False
+    ) -> None:
         """Handle a frame from a peer. Raise ValueError on a protocol violation; the caller must close the link."""
         if node_id in self._members.wrong_disk_ids:
             return
         self._count_time()
         if opcode == _APPEND:
-            self._receiver.receive(decode_append(node_id, self.raft.node_id, body, Message))
+            self._handle_append(decode_append(node_id, self.raft.node_id, body), len(body), is_alone)
         elif opcode == _RAFT:
-            message = decode_raft(node_id, self.raft.node_id, body, Message)
-            if message.kind == BUSY:
-                self._long_work.handle_busy(node_id, self.parameters.tick_ms)
-            self._receiver.receive(message)
-            self._sender.send_early()
-            if not self._needs_pump():
-                return          # most heartbeats and their replies, and replies that the quorum did not need
-        elif opcode == Opcode.FORWARD:
+            self._handle_raft(decode_raft(node_id, self.raft.node_id, body), is_alone)
+        else:
+            self._handle_other_frame(node_id, opcode, code, request_id, body)
+            self._wake()
+
+    def _handle_append(self, message: Message, nbytes: int, is_alone: bool) -> None:
+        """Pass entries to Raft. Unless a client waits for them, only persist them until the next heartbeat."""
+        self._receiver.receive(message)
+        self._unapplied_bytes += nbytes
+        if not is_alone or self._unapplied_bytes > MAX_UNAPPLIED_BYTES or not self.raft.only_replicates:
+            self._pump_soon()
+        elif self._unapplied_bytes == nbytes and self._awaits_entries:      # a new client would have caused a pump
+            self._pump_now()
+        else:
+            self._persist_without_pump()
+
+    @property
+    def _awaits_entries(self) -> bool:
+        return self._reads.waiting or len(self.watches) > 0 or self.commands.awaits_entries or self._admin.busy
+
+    def _persist_without_pump(self) -> None:
+        ready = self.raft.take_ready(False)
+        try:
+            self._process_ready(ready)
+        except ValueError as error:     # the caller would blame the frame, and continue
+            raise AssertionError(f"cannot persist entries: {error}") from error
+        if not ready.segments:      # the reply waits for no write
+            self._sender.flush()
+        if self._needs_pump():
+            self._pump_soon()
+
+    def _handle_raft(self, message: Message, is_alone: bool) -> None:
+        """Pass a message to Raft. Most heartbeats, and the replies that a quorum did not need, cause no pump."""
+        if message.kind == BUSY:
+            self._long_work.handle_busy(message.frm, self.parameters.tick_ms)
+        self._receiver.receive(message)
+        self._sender.send_early()
+        self._unapplied_bytes = 0
+        if self._needs_pump():
+            (self._pump_now if is_alone else self._pump_soon)()
+
+    def _handle_other_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
+        if opcode == Opcode.FORWARD:
             batch, refuse = decode_forward(body), self.ingress.refuse_writes
             self._writes.handle_forward(node_id, request_id, batch, self._request_now, refuse, stamp=code)
         elif opcode == Opcode.FORWARD_REPLY:
@@ -353,7 +418,6 @@ class Node:
             self._admin.handle_forward_reply(node_id, request_id, code, body)
         else:
             raise ValueError(f"unexpected opcode {opcode:#x} from a peer")
-        self._wake()
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""
@@ -438,7 +502,7 @@ class Node:
         while self.outbox.flush():
             continue
         self.pop_recovery.stop()
-        self.transport.flush()
+        self._sender.flush()
 
     # -- the pump ------------------------------------------------------------------------------------------------------
 
@@ -448,24 +512,55 @@ class Node:
 
     def pump(self) -> None:
         """Process the requests and Raft work accumulated since the last pump. A large backlog takes several pumps."""
-        self.ingress.reset_wake()
+        pending, applied_index = self._pending | self.commands.ingress.begin_iteration(), self.machine.applied_index
+        self._pending = self._unapplied_bytes = 0
         self.idle.pumps += 1
-        raft = self.raft
         self._staleness.read_clock()
         self._persistence.release()
+        self._start_requests(pending | (_BACKGROUND if self.raft.apply_paused else 0))
+        self._run_raft()
+        if pending & _READS:
+            self._reads.serve_by_lease(self._request_now)
+        self._poll_commit()
+        self._long_work.update()
+        has_background = (pending | self._pending) & _BACKGROUND != 0 or self._gossip.is_due(self.now)
+        more_work = has_background and self._continue_long_work()
+        self._staleness.publish()
+        more_work |= self._flush()      # send what others are waiting for before the background work
+        if has_background or self.machine.applied_index != applied_index or self._has_readers:
+            more_work |= self._run_background()
+        more_work |= self.machine.end_iteration()
+        more_work |= self.time.expire_due()
+        if more_work:
+            self._wake()
+        if self.batcher.update_wakeup(self.now) or self._needs_pump():
+            self._pump_soon()
+
+    @property
+    def _has_readers(self) -> bool:
+        """Whether a watch or a historical read may have started, and needs earlier changes."""
+        return len(self.watches) > 0 or self.machine.history.is_busy
+
+    def _start_requests(self, pending: int) -> None:
+        """Pass the new requests to Raft, and resume those that have paused."""
         self._admission.check_alarm(self.now)
-        if not self.batcher.should_delay(self.now):
+        if pending & _WRITES and not self.batcher.should_delay(self.now):
             self._take_requests()
-        if self._applier.committed:
+        if pending & _BACKGROUND:
             self._applier.apply_pending()
-        self.commands.ingress.resume_reads()
-        self.commands.advance(self._request_now)
-        self._reads.serve()         # a fetch may have unblocked them, which yields no Ready
-        self._reads.start(self._request_now)
+            self.commands.ingress.resume_reads()
+        if pending & (_COMMANDS | _BACKGROUND):
+            self.commands.advance(self._request_now)
+        if pending:
+            self._reads.serve()         # a fetch may have unblocked them, which yields no Ready
+            self._reads.start(self._request_now)
+
+    def _run_raft(self) -> None:
+        """Process Raft's work, and continue the requests that have waited for it."""
         turns = 0       # in a cluster of one, a postponed read starts another round immediately
-        while raft.has_ready():
+        while self.raft.has_ready():
             turns += 1
-            ready = raft.take_ready()
+            ready = self.raft.take_ready()
             self._process_ready(ready)
             if ready.committed or ready.leadership is not None:
                 self.commands.committed(self._request_now)
@@ -473,51 +568,56 @@ class Node:
             self._reads.start(self._request_now)
             if ready.has_more or turns == _MAX_READIES:     # let heartbeats and expiry be handled in between
                 self._wake()
-                break
-        self._reads.serve_by_lease(self._request_now)
-        self._poll_commit()
-        self._long_work.update()
-        more_work = len(self.machine.long_reads) > 0 and self.machine.long_reads.advance()
-        if installing := self._installer.busy:
+                return
+
+    def _continue_long_work(self) -> bool:
+        """Run a step of a long read, and of a snapshot's installation. Return whether the next can follow."""
+        has_more = self.machine.long_reads.advance()
+        if self._installer.busy:
+            self._checkpoint_due = False
             self._installer.advance()
             self._applier.update_pause()
-        self._staleness.publish()
-        self.transport.flush()      # send what others are waiting for before the background work
-        more_work = self.outbox.flush() or more_work
-        is_applying = self.machine.is_applying
-        if self._checkpoint_due and not (installing or is_applying) and raft.log.durable_index >= raft.applied_index:
-            # The store must never be ahead of this node's durable log.
-            self._checkpoint_due = False
-            self.machine.checkpointer.start()
+        return has_more
+
+    def _run_background(self) -> bool:
+        """Run the work that follows a change of the state. Return whether some is left."""
+        machine, has_more = self.machine, False
         if self._admin.busy:
             self._admin.poll()
-        if not is_applying:
+        if not machine.is_applying:
+            # The store must never be ahead of this node's durable log.
+            is_durable = self.raft.log.durable_index >= self.raft.applied_index
+            if self._checkpoint_due and is_durable and not self._installer.busy:
+                self._checkpoint_due = False
+                machine.checkpointer.start()
             self.watches.advance()
-            more_work = (self.machine.history.is_busy and self.machine.history.advance()) or more_work
-        self._recent_reads.send(self.now)
-        more_work = self.machine.end_iteration() or more_work
+            has_more = (machine.history.is_busy and machine.history.advance()) or self.watches.has_backlog
         self._broadcast_status()
-        more_work = self.time.expire_due() or (self.watches.has_backlog and not is_applying) or more_work
-        more_work = self._persistence.request_notification() or more_work
-        more_work = self.outbox.flush() or more_work
-        if self.batcher.update_wakeup(self.now) or more_work:
-            self._wake()
-        self.transport.flush()
+        return self._flush() or has_more
+
+    def _flush(self) -> bool:
+        """Send the queued frames and replies. Return whether some are left."""
+        self._recent_reads.send(self.now)
+        self._sender.flush()
+        return self.outbox.flush()
 
     def _process_ready(self, ready: Ready) -> None:
         """Process a Ready. The order is essential for safety; `raft.ready` explains why."""
         segments = ready.segments
         if ready.membership is not None:
             self._members.changed()
-        if ready.hard_state is not None or segments:
-            self._last_ticket = self.log.append(ready.hard_state, segments)
-            if self._long_work.appended(segments):      # a slow follower applies it in this same pump
-                self._broadcast_status()
-                self.transport.flush()
+        if self._long_work.appended(segments):      # a slow follower applies it in this same pump
+            self._broadcast_status()
+            self._sender.flush()
         self._sender.send(ready.send_now)
+        if ready.hard_state is not None or segments:
+            if ready.send_now:
+                self._sender.flush()      # the followers' copies have further to go
+            self._last_ticket = self.log.append(ready.hard_state, segments)
         if ready.send_after_persist or segments:
             self._persistence.hold(self._last_ticket, ready.send_after_persist, segments, self.now)
-            self._persistence.release()
+            if not segments:
+                self._persistence.release()
         if ready.committed:
             self._applier.enqueue(ready.committed)
         for state in ready.reads:
@@ -525,7 +625,7 @@ class Node:
         for context in ready.reads_failed:
             self._reads.failed(context)
         if ready.leadership is not None:
-            self.leadership = ready.leadership
+            self.leadership, self._pending = ready.leadership, _BACKGROUND
             self._writes.leadership_changed()
         if ready.snapshot_wanted and not self._installer.busy:
             others = [peer for peer in self.raft.peers if peer != self.raft.leader]
@@ -580,6 +680,10 @@ class Node:
     def status(self) -> NodeStatus:
         """Build the node's status. It is meant for operators and monitoring, and too costly for each request."""
         return self._status.build(self.now)
+
+    def lags(self) -> dict[str, int]:
+        """Return the number of committed entries that each member lacks, if this node leads."""
+        return self._status.lags()
 
     @property
     def alarm(self) -> str:

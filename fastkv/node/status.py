@@ -223,7 +223,7 @@ class StatusBuilder:
                 peer: round((now - status.received_tick) * self._parameters.tick_ms) for peer, status in peers.items()
             },
             reports={peer: status.report for peer, status in self._gossip.last_statuses().items()},
-            lags=self._lags(),
+            lags=self.lags(),
             base_index=raft.log.base_index,
             last_index=raft.log.last_index,
             durable_index=raft.log.durable_index,
@@ -272,7 +272,7 @@ class StatusBuilder:
             readiness=self._readiness.check(),
         )
 
-    def _lags(self) -> dict[str, int]:
+    def lags(self) -> dict[str, int]:
         """Return the number of committed entries that each member lacks. Only the leader can compute this.
 
         Other nodes learn two members' indexes at different moments, so the entries in between would look like lag.

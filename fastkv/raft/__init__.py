@@ -64,7 +64,7 @@ from fastkv.raft.membership import (
 )
 from fastkv.raft.messages import Message
 from fastkv.raft.raft import Raft
-from fastkv.raft.ready import Ready
+from fastkv.raft.ready import ReadState, Ready
 from fastkv.raft.types import (
     CANDIDATE,
     FOLLOWER,
@@ -77,7 +77,6 @@ from fastkv.raft.types import (
     Overloaded,
     ProposalRefused,
     RaftParameters,
-    ReadState,
     Transferring,
 )
 

@@ -80,7 +80,9 @@ def tick(raft: Raft, state: LeaderState) -> None:
 
 def skippable_ticks(raft: Raft, state: LeaderState) -> int:
     """Return how many ticks may be processed in one step: those until the next heartbeat, if there are peers."""
-    if state.transfer is not None or state.deferred.entries or state.deferred.rounds:
+    if state.transfer is not None or (state.deferred.rounds and state.reads.in_flight):
+        return 1
+    if state.deferred.entries and state.deferred.withholds_entries(raft.log.last_index, state.progress):
         return 1
     return raft.parameters.heartbeat_ticks - state.since_heartbeat if raft.peers else UNLIMITED_TICKS
 
@@ -88,8 +90,8 @@ def skippable_ticks(raft: Raft, state: LeaderState) -> int:
 def resume_deferred(raft: Raft, state: LeaderState) -> None:
     """Send the deferred followers what they missed, and stop deferring them."""
     if state.deferred.entries:
+        state.replicate_due |= state.deferred.withholds_entries(raft.log.last_index, state.progress)
         state.deferred.entries.clear()
-        state.replicate_due = True
     _resume_rounds(raft, state)
 
 
@@ -152,7 +154,10 @@ def send_heartbeats(raft: Raft, state: LeaderState) -> None:
     raft.newest_round = newest_round = raft.newest_round + 1
     state.leader_lease.round_sent(newest_round, raft.now_ns)
     state.reads.begin(newest_round, raft.commit_index)
-    _acknowledged(raft, state, raft.node_id, newest_round)     # a single voter is its own majority
+    if len(raft.membership.voters) == 1:        # it may be its own majority
+        _acknowledged(raft, state, raft.node_id, newest_round)
+    else:
+        state.reads.acked_rounds[raft.node_id] = newest_round
     _raise_low_water(raft, state)
     for peer in raft.peers:
         if peer not in state.deferred.rounds:
@@ -219,10 +224,10 @@ def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool 
         nbytes = sum(segment.nbytes for segment in segments)
         if segments or progress.state == PROBE:
             progress.sent(segments[-1].last_index if segments else first - 1, nbytes)
-        if progress.state == PROBE or not segments:
+        if progress.state == PROBE or progress.next > raft.log.last_index:
             return
         budget -= nbytes
-        if budget <= 0 and progress.next <= raft.log.last_index:
+        if budget <= 0:
             state.replicate_due = True
             return
 

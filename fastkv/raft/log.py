@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable
-from typing import Protocol
+from typing import Final, Protocol
 
 from fastkv._core.log.append_entries import fill
 from fastkv.raft.types import InvariantViolation, require
 from fastkv.raft_log_types import Segment
 
-MAX_SEGMENTS_PER_MESSAGE = 64
+MAX_SEGMENTS_PER_MESSAGE: Final = 64
 """The maximum number of in-memory segments that one message takes."""
 
 
@@ -105,8 +105,25 @@ class RaftLog:
             return self.base_term
         if not self.base_index < index < self.last_index:
             return None
-        at = bisect_right(self._firsts, index) - 1
+        at = self._position_of(index)
         return self._segments[at].term if at >= 0 else self._reader.term_at(index)
+
+    def _position_of(self, index: int) -> int:
+        """Return the position of the last segment that starts at or before `index`, or -1. It is usually recent."""
+        at = len(self._firsts) - 1
+        if at >= 0 and self._firsts[at] > index:
+            at -= 1
+        return at if at < 0 or self._firsts[at] <= index else bisect_right(self._firsts, index) - 1
+
+    def _take(self, at: int, stop: int, first: int, max_bytes: int, max_entries: int) -> list[Segment]:
+        """Return the entries from `first` on in the segments `at` to `stop` - 1, within both limits."""
+        segments, nbytes = self._segments[at:stop], 0
+        if segments[0].first_index == first and segments[-1].last_index - first < max_entries:
+            for segment in segments:
+                nbytes += segment.nbytes
+            if nbytes <= max_bytes:
+                return segments
+        return fill(segments, first, max_bytes, max_entries)
 
     def matches(self, index: int, term: int) -> bool:
         """Return whether entry `index` has this term: the AppendEntries consistency check (paper 5.3)."""
@@ -146,21 +163,20 @@ class RaftLog:
         """Return the entries from `first` on, within both limits, but at least one if any exists."""
         if first > self.last_index:
             return []
-        at = bisect_right(self._firsts, first) - 1
+        at = self._position_of(first)
         if at < 0:
             last = min(first + max_entries - 1, (self._firsts[0] if self._firsts else self.last_index + 1) - 1)
             return fill(self._reader.read(first, last, max_bytes), first, max_bytes, max_entries)
         # A message takes only a few segments, so avoid copying the rest of the list.
-        return fill(self._segments[at : at + MAX_SEGMENTS_PER_MESSAGE], first, max_bytes, max_entries)
+        return self._take(at, at + MAX_SEGMENTS_PER_MESSAGE, first, max_bytes, max_entries)
 
     def entries_between(self, first: int, last: int, max_bytes: int, max_entries: int) -> list[Segment]:
         """Return the entries `first` to `last` inclusive, or the prefix that fits both limits (at least one entry)."""
-        at = bisect_right(self._firsts, first) - 1
+        at = self._position_of(first)
         if at < 0:
             evicted_last = self._firsts[0] - 1 if self._firsts else last
             return self._reader.read(first, min(last, evicted_last, first + max_entries - 1), max_bytes)
-        segments = self._segments[at : bisect_right(self._firsts, last)]
-        return fill(segments, first, max_bytes, min(last - first + 1, max_entries))
+        return self._take(at, self._position_of(last) + 1, first, max_bytes, min(last - first + 1, max_entries))
 
     def compact(self, index: int, term: int) -> None:
         """Permanently drop the entries up to `index`, whose term is `term`."""

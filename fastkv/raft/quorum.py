@@ -20,12 +20,19 @@ def size(voters: Collection[str]) -> int:
 
 
 def majority_value(values: list[int]) -> int:
-    """Return the largest value that a majority has reached. Sorts `values` in place."""
-    values.sort()
-    return values[-(len(values) // 2 + 1)]
+    """Return the largest value that a majority has reached. For so few values, counting is faster than sorting."""
+    best = 0
+    for value in values:
+        count = 0
+        for other in values:
+            if other >= value:
+                count += 1
+        if value > best and 2 * count > len(values):
+            best = value
+    return best
 
 
-def reached(voters: Collection[str], value_of: Mapping[str, int], outgoing: Collection[str] = ()) -> int:
+def reached(voters: tuple[str, ...], value_of: dict[str, int], outgoing: tuple[str, ...] = ()) -> int:
     """Return the largest value reached by a majority of `voters` and of `outgoing`. Missing values count as 0.
 
     For match indexes this is the index that a quorum stores; for acknowledged rounds, the confirmed round.

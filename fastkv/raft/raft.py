@@ -9,16 +9,15 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from fastkv._core.marks import mark
-from fastkv.raft import busy, conf_change, election, follower, leader, leader_transfer, snapshots
+from fastkv.raft import busy, conf_change, election, follower, handlers, leader, leader_transfer, snapshots
 from fastkv.raft.conf_change import MembershipHistory
-from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.log import RaftLog
 from fastkv.raft.membership import Change, Membership
 from fastkv.raft.messages import BUSY, Message
-from fastkv.raft.ready import Ready
+from fastkv.raft.ready import ReadState, Ready
 from fastkv.raft.types import (
     FOLLOWER,
     LEADER,
@@ -28,7 +27,6 @@ from fastkv.raft.types import (
     NotLeader,
     Overloaded,
     RaftParameters,
-    ReadState,
     Transferring,
     require,
 )
@@ -40,8 +38,10 @@ if TYPE_CHECKING:
     from fastkv.raft.leader_state import LeaderState
     from fastkv.raft.progress import Progress
 
-NO_NODE = ""
-MAX_APPLY_BYTES = 256 << 10
+NO_NODE: Final = ""
+_new_tuple: Final = tuple.__new__
+"""Creates a NamedTuple in a third of the time of its constructor, which is interpreted."""
+MAX_APPLY_BYTES: Final = 256 << 10
 """The maximum size of the committed entries in one Ready, so that a member with a backlog still handles messages."""
 
 
@@ -135,13 +135,11 @@ class Raft:
         self.next_ready = Ready()
         """The work accumulated since the last `take_ready`."""
         self._unstable = UnstableWrites()
-        self._prev_hard_state = (self.term, self.vote)
         self._applying_index = 1 << 63 if restores else applied     # nothing is applied before the snapshot
         self.apply_paused = False
         """Whether committed entries are withheld, because the state machine has no capacity for more."""
-        self._prev_leadership = Leadership(self.role, NO_NODE, self.term)
-        self._prev_state = (self.term, self.vote, self.role, NO_NODE)
-        """Term, vote, role and leader as of the last Ready."""
+        # As of the last Ready.
+        self._prev_term, self._prev_vote, self._prev_role, self._prev_leader = self.term, self.vote, self.role, NO_NODE
         self._prev_membership = self.membership
         self.reset_election_timeout()
 
@@ -193,9 +191,7 @@ class Raft:
             return
         if self.leader_state is not None and (progress := self.leader_state.progress.get(message.frm)) is not None:
             progress.last_active_tick = self.ticks
-        handler = HANDLERS.get(message.kind)
-        if handler is not None:
-            handler(self, message)
+        handlers.handle(self, message)
 
     def propose(self, batch: EntryBatch, *, may_exceed: bool = False) -> tuple[int, int]:
         """Append a batch to the leader's log and return (first index, term). Raise ProposalRefused on failure.
@@ -263,7 +259,9 @@ class Raft:
     def waits_for_disk(self) -> bool:
         """Whether this leader could commit more entries if its whole log were durable locally."""
         state = self.leader_state
-        return state is not None and leader.quorum_match_index(self, state, self.log.last_index) > self.commit_index
+        if state is None or self.commit_index == self.log.last_index:
+            return False
+        return leader.quorum_match_index(self, state, self.log.last_index) > self.commit_index
 
     @property
     def lagging_followers(self) -> list[str]:
@@ -318,38 +316,48 @@ class Raft:
 
     # -- output ------------------------------------------------------------------------------------------------------
 
-    def has_ready(self) -> bool:
+    def has_ready(self, applies: bool = True) -> bool:
         """Return whether `take_ready` would return any work."""
         ready, state = self.next_ready, self.leader_state
-        return bool(
-            ready.send_now
-            or ready.segments
+        return (
+            len(ready.send_now) + len(ready.segments) + len(ready.send_after_persist) > 0
             or (state is not None and (state.replicate_due or state.reads.round_due))
-            or (self.commit_index > self._applying_index and not self.apply_paused)
-            or ready.send_after_persist
-            or ready.reads
-            or ready.reads_failed
-            or (self.term, self.vote, self.role, self.leader) != self._prev_state
-            or self.membership is not self._prev_membership
-            or ready.snapshot_wanted
+            or (applies and self.commit_index > self._applying_index and not self.apply_paused)
+            or not self.only_replicates
         )
+
+    @property
+    def only_replicates(self) -> bool:
+        """Whether the next Ready has nothing but messages, and entries to persist or to apply."""
+        ready = self.next_ready
+        if len(ready.reads) + len(ready.reads_failed) + ready.snapshot_wanted > 0 or self._has_new_leadership:
+            return False
+        return self.vote == self._prev_vote and self.membership is self._prev_membership
+
+    @property
+    def _has_new_leadership(self) -> bool:
+        return self.term != self._prev_term or self.role != self._prev_role or self.leader != self._prev_leader
 
     def take_messages(self) -> list[Message]:
         """Remove and return the next Ready's `send_now` messages, which are often its only content."""
         messages, self.next_ready.send_now = self.next_ready.send_now, []
         return messages
 
-    def take_ready(self) -> Ready:
-        """Return the pending work. The caller must process all of it, in the order that `ready` specifies."""
+    def take_ready(self, applies: bool = True) -> Ready:
+        """Return the pending work. The caller must process all of it, in the order that `ready` specifies.
+
+        Unless the caller `applies`, the committed entries are left for a later Ready.
+        """
         state = self.leader_state
         if state is not None:
             leader.replicate(self, state)
         ready = self.next_ready
-        was_leader, ready.leadership = self._prev_leadership.role == LEADER, self._changed_leadership()
+        if self._has_new_leadership:
+            ready.leadership = Leadership(self.role, self.leader, self.term)
         # Clients waiting on a deposed leader's entries must be notified before other entries are applied at those
         # indexes.
-        deposed = was_leader and ready.leadership is not None
-        if self.commit_index > self._applying_index and not self.apply_paused and not deposed:
+        deposed = self._prev_role == LEADER and ready.leadership is not None
+        if applies and self.commit_index > self._applying_index and not self.apply_paused and not deposed:
             ready.committed = self._take_committed()
             ready.has_more = self.commit_index > self._applying_index
         if state is not None and state.replicate_due:
@@ -360,23 +368,17 @@ class Raft:
         if ready.segments:
             self._unstable.begin(ready.segments[-1])
         self.next_ready = Ready()
-        self._prev_state = (self.term, self.vote, self.role, self.leader)
+        self._prev_term, self._prev_vote = self.term, self.vote
+        self._prev_role, self._prev_leader = self.role, self.leader
         return ready
 
     def _changed_hard_state(self) -> HardState | None:
         segments = self.next_ready.segments
-        if (self.term, self.vote) == self._prev_hard_state and not segments:
+        if self.term == self._prev_term and self.vote == self._prev_vote and not segments:
             return None     # the commit index alone does not justify a write; it is saved with the next entries
-        self._prev_hard_state = (self.term, self.vote)
         # After a crash, the disk may have this hard state with the old entries instead of their replacements.
         stored = segments[0].first_index - 1 if segments else self.commit_index
-        return HardState(self.term, self.vote, min(self.commit_index, stored))
-
-    def _changed_leadership(self) -> Leadership | None:
-        if (self.role, self.leader, self.term) == self._prev_leadership:
-            return None
-        self._prev_leadership = Leadership(self.role, self.leader, self.term)
-        return self._prev_leadership
+        return _new_tuple(HardState, (self.term, self.vote, min(self.commit_index, stored)))
 
     def _take_committed(self) -> list[Segment]:
         start, limits = self._applying_index + 1, self.parameters
@@ -427,9 +429,8 @@ class Raft:
         """Append a segment to the log, and queue it for persistence."""
         self.log.append(segment)
         self.next_ready.segments.append(segment)
-        body = segment.batch.config
-        if body is not None:
-            self.history.append(segment.first_index, Membership.decode(body))
+        if segment.config is not None:
+            self.history.append(segment.first_index, Membership.decode(segment.config))
             self.membership_changed()
 
     def membership_changed(self) -> None:
@@ -479,8 +480,9 @@ class Raft:
 
     def confirm_read(self, context: int, index: int) -> None:
         """Confirm a local read at `index`."""
-        self.next_ready.reads.append(ReadState(context, index))
+        reads = self.next_ready.reads = self.next_ready.reads or []
+        reads.append(ReadState(context, index))
 
     def fail_reads(self, contexts: list[int]) -> None:
         """Fail local reads that will never be confirmed."""
-        self.next_ready.reads_failed += contexts
+        self.next_ready.reads_failed = [*self.next_ready.reads_failed, *contexts]

@@ -77,7 +77,7 @@ class ReadRounds:
         """Assign the queued reads to a heartbeat round that is about to be sent."""
         for node_id, context in self._unsent:
             self._waiting.append(ReadRequest(round_number, node_id, context, commit_index))
-        self._unsent = []
+        self._unsent.clear()
 
     def acknowledged(self, node_id: str, round_number: int, membership: Membership) -> int:
         """Record a member's acknowledgement of a round. Return the newly confirmed round, or 0."""

@@ -14,10 +14,29 @@ When the write of step 1 is durable, call `Raft.persisted(index, term)` with its
 
 from __future__ import annotations
 
+from typing import Final
+
 from fastkv.raft.membership import Membership
-from fastkv.raft.messages import Message
-from fastkv.raft.types import Leadership, ReadState
+from fastkv.raft.messages import NO_SEGMENTS, Message
+from fastkv.raft.types import Leadership
 from fastkv.raft_log_types import HardState, Segment
+
+
+class ReadState:
+    """A confirmed read: the read with this `context` may be served once `index` is applied."""
+
+    def __init__(self, context: int, index: int) -> None:
+        self.context, self.index = context, index
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, ReadState) and (self.context, self.index) == (other.context, other.index)
+
+    __hash__ = None  # type: ignore[assignment]
+
+
+# Shared, and so never mutated.
+_NO_READS: Final[list[ReadState]] = []
+_NO_CONTEXTS: Final[list[int]] = []
 
 
 class Ready:
@@ -44,10 +63,10 @@ class Ready:
         """Entries to persist. A segment that overlaps the stored log replaces the log from that index on."""
         self.send_now: list[Message] = []
         self.send_after_persist: list[Message] = []
-        self.committed: list[Segment] = []
+        self.committed = NO_SEGMENTS
         """The next entries to apply, up to the commit index or a size limit."""
-        self.reads: list[ReadState] = []
-        self.reads_failed: list[int] = []
+        self.reads = _NO_READS
+        self.reads_failed = _NO_CONTEXTS
         """Contexts that will never be confirmed. Retry these reads with a new context."""
         self.leadership: Leadership | None = None
         """Set if the role, leader or term changed."""

@@ -14,8 +14,6 @@ up to a tick, or two under contention.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from fastkv.raft.progress import REPLICATE, Progress
 
 
@@ -37,7 +35,11 @@ class DeferredFollowers:
         self._commit_index, self._last_index = commit_index, last_index
         return not has_stalled and not any(self.readers_until.get(peer, 0) > ticks for peer in self.entries)
 
-    def committed(self, index: int, followers: Mapping[str, Progress]) -> None:
+    def withholds_entries(self, last_index: int, followers: dict[str, Progress]) -> bool:
+        """Return whether a deferred follower has not been sent the whole log."""
+        return any(progress.next <= last_index and peer in self.entries for peer, progress in followers.items())
+
+    def committed(self, index: int, followers: dict[str, Progress]) -> None:
         """Defer the followers that were sent the committed entry but have not acknowledged it.
 
         Followers that were not sent the entry are catching up, and must not be delayed.
@@ -46,7 +48,7 @@ class DeferredFollowers:
             if progress.match < index < progress.next and progress.state == REPLICATE:
                 self.entries.add(peer)
 
-    def confirmed(self, round_number: int, peers: tuple[str, ...], acked_rounds: Mapping[str, int]) -> None:
+    def confirmed(self, round_number: int, peers: tuple[str, ...], acked_rounds: dict[str, int]) -> None:
         """Defer the followers that have not acknowledged a confirmed round."""
         for peer in peers:
             if acked_rounds.get(peer, 0) < round_number:

@@ -40,14 +40,6 @@ def require(condition: bool, invariant: str) -> None:
         raise InvariantViolation(invariant)
 
 
-@dataclass(slots=True)
-class ReadState:
-    """A confirmed read: the read with this `context` may be served once `index` is applied."""
-
-    context: int
-    index: int
-
-
 class Leadership(NamedTuple):
     """This node's role and term, and the known leader ("" if there is none)."""
 

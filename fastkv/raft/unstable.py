@@ -38,6 +38,6 @@ class UnstableWrites:
     def complete(self, index: int, term: int) -> int:
         """Complete the oldest write, which must end with this entry. Return its last index that is still valid."""
         write = self._writes.popleft() if self._writes else None
-        if write is None or (write.last_index, write.term) != (index, term):
+        if write is None or write.last_index != index or write.term != term:
             raise InvariantViolation(f"entry {index} of term {term} is durable; the oldest pending write is {write}")
         return write.valid_index

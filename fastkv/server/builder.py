@@ -14,10 +14,10 @@ import shutil
 import time
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
+from fastkv._core.clock import boot_time_ns
 from fastkv._core.limits import RequestLimits
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
@@ -45,6 +45,8 @@ TICKS_PER_HEARTBEAT = 5
 """Five ticks per heartbeat are fine-grained enough to randomize election timeouts."""
 IDLE_MS = 500
 """The interval at which an idle node runs its maintenance."""
+SPARSE_MS = 100
+"""The same while requests are few and small."""
 MIRROR_DELAY_MS = 500
 """How long a lightly loaded node batches changes before it writes them to PostgreSQL."""
 
@@ -77,13 +79,6 @@ MAX_LEASE_S = 0.5
 def tick_s(config: NodeConfig) -> float:
     """Return the length of a tick in seconds."""
     return config.raft.heartbeat_timeout_ms / 1000 / TICKS_PER_HEARTBEAT
-
-
-boot_time_ns = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
-"""The clock for leader leases: nanoseconds since boot, including time spent suspended.
-
-`time.monotonic` stops while a machine is suspended, so a resumed leader would trust a lease that has expired.
-"""
 
 
 class NodeBuilder:
@@ -273,6 +268,7 @@ class NodeBuilder:
         transport: Transport,
         wake: Callable[[], None],
         *,
+        pump_now: Callable[[], None],
         count_time: Callable[[], None],
         on_members: Callable[[Addresses], None],
         on_removed: Callable[[str], None],
@@ -294,6 +290,7 @@ class NodeBuilder:
             wall_ms=lambda: time.time_ns() // 1_000_000,
             lag_record=self.lag_file,
             disk=self.disk,
+            pump_now=pump_now,
             count_time=count_time,
             on_members=on_members,
             on_removed=on_removed,
@@ -327,6 +324,7 @@ class NodeBuilder:
             snapshot_timeout_ticks=self._ticks(raft.snapshot_timeout_ms),
             member_update_ticks=TICKS_PER_HEARTBEAT,
             loaded_ticks=TICKS_PER_HEARTBEAT - 1,
+            sparse_ticks=self._ticks(SPARSE_MS),
             idle_ticks=self._ticks(IDLE_MS),
             max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
@@ -339,6 +337,7 @@ class NodeBuilder:
             watch_unread_bytes=limits.watch_bytes,
             watch_progress_ticks=self._ticks(WATCH_PROGRESS_MS),
             lease_reads=raft.reads == "lease",
+            redis_lease_reads="lease" in (raft.reads, self._config.server.redis_reads),
             raft_address=str(own.raft),
             http_address=str(own.http),
             configured={node_id: str(address.raft) for node_id, address in self._config.cluster.nodes.items()},

@@ -69,18 +69,15 @@ class Overview:
 
     # -- reports to peers --------------------------------------------------------------------------------------------
 
-    def report(self) -> dict[str, Any]:
+    def report(self, lags: Mapping[str, int]) -> dict[str, Any]:
         """Return this node's report: load, round-trip times and, on the leader, each follower's lag."""
-        return self._report(self._status())
-
-    def _report(self, node: NodeStatus) -> dict[str, Any]:
         reported: dict[str, Any] = {
             "load": self._load(),
             "round_trips_ms": {peer: round(1000 * took, 3) for peer, took in self._round_trips_s().items()},
             "leads_because": {str(term): reason for term, reason in self._began},
         }
-        if node.role == LEADER:
-            reported["lags"] = node.lags
+        if lags:
+            reported["lags"] = lags
         return reported
 
     def _load(self) -> dict[str, Any]:
@@ -143,7 +140,7 @@ class Overview:
             "applied_index": node.applied_index,
             "heard_ms": 0,
             "counted_at_ms": now_ms,
-            **_parse_report(self._report(node)),
+            **_parse_report(self.report(node.lags)),
         }
 
 

@@ -30,6 +30,7 @@ from functools import partial
 from typing import Final, cast
 
 from fastkv._core.codes import Opcode, Status
+from fastkv._core.frontend.base_connection import send_directly
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
@@ -51,7 +52,7 @@ USER_TIMEOUT_MS = 3000
 RESPONSE_LIMIT_BYTES = 65536
 COPIED_BYTES: Final = 65536
 """Frames with a smaller total size are joined into one write, which is cheaper than passing each separately."""
-BURST_BYTES = 128 << 20
+BURST_BYTES: Final = 128 << 20
 """By how much the frames of one flush may exceed the output limit. Short forwarded writes can have long results."""
 OFFERED_BYTES = 4 << 20
 """Best-effort frames are dropped while more than this is queued for a peer."""
@@ -62,6 +63,7 @@ BACKPRESSURE_S = 1.0
 PING_INTERVAL_S = 1.0
 PING_OVERDUE_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
+_send_directly: Final = send_directly       # mypyc looks up other globals by name
 _OPCODE_AT: Final = 4
 _RAFT: Final = int(Opcode.RAFT)
 _PEER_STATUS: Final = int(Opcode.PEER_STATUS)
@@ -101,6 +103,9 @@ class PeerLink(asyncio.Protocol):
         self._on_answer = on_answer
         self._reader = FrameReader(RESPONSE_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
+        self._fd = -1
+        self._is_drained = False
+        """Whether the transport is known to have nothing queued."""
         self._pending: list[bytes] = []
         self.pending_bytes = 0
         """The size of the frames queued for the next flush."""
@@ -123,6 +128,7 @@ class PeerLink(asyncio.Protocol):
         host, port = peer[:2]
         self.remote_address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self.secured = transport.get_extra_info("ssl_object")
+        self._fd = transport.get_extra_info("socket").fileno()
         transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
         self._transport.write(self._hello)
 
@@ -199,26 +205,26 @@ class PeerLink(asyncio.Protocol):
 
     def flush(self, limit_bytes: int) -> None:
         """Write the queued frames. If more than `limit_bytes` are still unsent, drop the link: the peer is stuck."""
+        pending, nbytes, transport = self._pending, self.pending_bytes, self._transport
         self._offered_bytes = self.pending_bytes = 0
-        pending = self._pending
-        transport = self._transport
         if not pending or transport is None:
             return
-        if transport.get_write_buffer_size() > limit_bytes:
+        unsent_bytes, self._is_drained = 0 if self._is_drained else transport.get_write_buffer_size(), False
+        if unsent_bytes > limit_bytes:
             self.abort()
-            return
-        if len(pending) == 1:
-            transport.write(pending[0])
-        elif sum(map(len, pending)) < COPIED_BYTES:
+        elif nbytes >= COPIED_BYTES:
+            transport.writelines(pending)
+        elif unsent_bytes or self.secured is not None:
             transport.write(b"".join(pending))
         else:
-            transport.writelines(pending)
+            data = pending[0] if len(pending) == 1 else b"".join(pending)
+            self._is_drained = _send_directly(transport, self._fd, data)
         self._pending = []
 
     def ping(self) -> None:
         """Start a round-trip measurement, unless one is in progress."""
         if self.ready and self._pinged is None and self._transport is not None:
-            self._pinged = time.monotonic()
+            self._pinged, self._is_drained = time.monotonic(), False
             self._transport.write(_PING)
 
     @property
@@ -386,10 +392,10 @@ class PeerLinks:
 
     def flush(self) -> None:
         """Send the queued frames, with one write per connection."""
+        for link in self._dirty:
+            link.flush(self._output_limit_bytes)
         if self._dirty:
-            dirty, self._dirty = self._dirty, []
-            for link in dirty:
-                link.flush(self._output_limit_bytes)
+            self._dirty.clear()
 
     def reset_busy_timers(self) -> None:
         """Report that the event loop is running."""

@@ -159,7 +159,7 @@ class Runtime:
             parts.memory, lambda: self._clients.trim_and_measure(), config.limits.request_timeout_ms / 1000
         )
         self._scheduler = Scheduler(
-            self.log, self.archive, tick_s(config), on_tick=self._client_memory.check,
+            self.log, self.archive, tick_s(config), on_tick=self._on_tick,
             on_leadership=self._on_leadership_change, on_alarm=self._on_alarm_change, on_fatal=self._abort,
         )  # fmt: skip
         self.links = PeerLinks(
@@ -185,6 +185,7 @@ class Runtime:
         self.node = self._scheduler.node = parts.node(
             transport,
             self._scheduler.wake,
+            pump_now=self._scheduler.pump_now,
             count_time=self._scheduler.ticker.count,
             on_members=self._members_changed,
             on_removed=self._removed,
@@ -319,7 +320,7 @@ class Runtime:
     def _report(self) -> dict[str, Any]:
         """Return what this node's status reports carry besides its Raft state."""
         etcd = self.etcd.report() if self.etcd is not None else {}
-        return self.overview.report() | self.redis.report() | etcd
+        return self.overview.report(self.node.lags()) | self.redis.report() | etcd
 
     def _bootstrap_if_linked(self) -> None:
         """Campaign once a majority is linked, so that a new cluster need not wait for an election timeout."""
@@ -423,6 +424,10 @@ class Runtime:
         self.service.peers.on_link_changed(peer)
         self.redis.failover.check_soon()
 
+    def _on_tick(self) -> None:
+        self._client_memory.check()
+        self._stall_monitor.probe_early()
+
     def _on_probe(self) -> None:
         self.links.reset_busy_timers()
         self.service.diagnostics.latency.add(latency.STALL, self._stall_monitor.late_s)
@@ -470,7 +475,7 @@ class Runtime:
             commit_seconds=self._commit_seconds,
             disk_room_bytes=self.node.disk_budget.room_bytes,
             peer_traffic=self.links.traffic,
-            peer_received_bytes=self.binary.peer_bytes,
+            peer_received_bytes=self.binary.peer_bytes(),
             batch_entries=Distribution(BATCH_BOUNDS, *self.log.batch_entries),
             peer_round_trip_seconds=self.links.round_trips_s,
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},

@@ -39,6 +39,7 @@ class Scheduler:
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
+        self._call_soon, self._iteration = self._loop.call_soon, self._run_iteration
         self._log, self._archive, self._on_tick = log, archive, on_tick
         self._on_leadership, self._on_alarm, self._on_fatal = on_leadership, on_alarm, on_fatal
         self.ticker = Ticker(
@@ -68,7 +69,13 @@ class Scheduler:
         """Schedule `Node.pump` to run after the event loop has read all available input."""
         if not self._scheduled:
             self._scheduled = True
-            self._loop.call_soon(self._run_iteration)
+            self._call_soon(self._iteration)
+
+    def pump_now(self) -> None:
+        """Run `Node.pump` without waiting for further input, unless it is already scheduled."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._run_iteration()
 
     def until_idle(self) -> asyncio.Future[None]:
         """Return a future that resolves once the node has no pending requests."""

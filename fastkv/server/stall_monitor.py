@@ -12,6 +12,8 @@ STALL_BOUNDS_S = (0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 MIN_STALL_S = 0.01
 """A timer that is less late than this is ordinary jitter."""
 MAX_INTERVAL_MS = 100
+SLACK = 0.15
+"""The fraction of its interval by which a probe may be early or late, to share a wake-up with a heartbeat."""
 
 
 def probe_interval_ms(raft: RaftSettings) -> int:
@@ -20,7 +22,7 @@ def probe_interval_ms(raft: RaftSettings) -> int:
 
 
 class StallMonitor:
-    """Calls `on_running` every `interval_ms`. `late_s` is how late the last call was, and `stalls` has all."""
+    """Calls `on_running` about every `interval_ms`. `late_s` is how late the last call was, and `stalls` has all."""
 
     def __init__(self, loop: Loop, interval_ms: int, on_running: Callable[[], None]) -> None:
         self.stalls = Distribution(STALL_BOUNDS_S)
@@ -30,16 +32,24 @@ class StallMonitor:
 
     def start(self) -> None:
         """Start the timer."""
-        self._due = self._loop.time() + self._interval_s
-        self._timer = self._loop.call_later(self._interval_s, self._on_timer)
+        delay_s = (1 + SLACK) * self._interval_s
+        self._due = self._loop.time() + delay_s
+        self._timer = self._loop.call_later(delay_s, self._on_timer)
+
+    def probe_early(self) -> None:
+        """Probe now if that is almost due. Waking up costs an idle node more than anything that it then does."""
+        if self._timer is not None and self._due - self._loop.time() <= 2 * SLACK * self._interval_s:
+            self.stop()
+            self._on_timer()
 
     def stop(self) -> None:
         """Stop the timer."""
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
 
     def _on_timer(self) -> None:
-        late_s = self.late_s = self._loop.time() - self._due
+        late_s = self.late_s = max(0.0, self._loop.time() - self._due)
         if late_s >= MIN_STALL_S:
             self.stalls.observe(late_s)
         self.start()

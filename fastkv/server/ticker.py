@@ -55,7 +55,7 @@ class Ticker:
         max_catch_up: int,
         idle_ticks: Callable[[], int] = lambda: 1,
     ) -> None:
-        self._loop = loop
+        self._loop, self._time = loop, loop.time
         self._tick_s = tick_s
         self._on_ticks = on_ticks
         self._max_catch_up = max_catch_up
@@ -69,7 +69,7 @@ class Ticker:
 
     def start(self) -> None:
         """Start counting."""
-        self._counted = self._loop.time()
+        self._counted = self._time()
         self._set_timer(1)
 
     def stop(self) -> None:
@@ -91,7 +91,7 @@ class Ticker:
                 self._set_timer(ticks)
 
     def _passed(self) -> int:
-        return int((self._loop.time() - self._counted) / self._tick_s + 1e-6)
+        return int((self._time() - self._counted) / self._tick_s + 1e-6)
 
     def _advance(self, passed: int) -> None:
         if passed > 0:
@@ -100,12 +100,12 @@ class Ticker:
             self._on_ticks(max(slept, min(passed, self._max_catch_up)))
 
     def _has_paused(self) -> bool:
-        return self._loop.time() - self._due >= PAUSE_TICKS * self._tick_s
+        return self._time() - self._due >= PAUSE_TICKS * self._tick_s
 
     def _set_timer(self, ticks: int) -> None:
         self._sleep_ticks = ticks
         self._due = self._counted + ticks * self._tick_s
-        periods = math.ceil((self._due - self._loop.time()) / TIMER_S - 1e-6)     # round 5.0000001 ms to 5
+        periods = math.ceil((self._due - self._time()) / TIMER_S - 1e-6)     # round 5.0000001 ms to 5
         self._timer = self._loop.call_later(max(periods, 1) * TIMER_S, self._on_timer)
 
     def _on_timer(self) -> None:

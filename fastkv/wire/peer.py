@@ -6,9 +6,8 @@ A frame does not name its sender: each link belongs to one node, which identifie
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
@@ -16,77 +15,45 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append_entries import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
-from fastkv.raft.messages import Message
+from fastkv._core.log.raft_frames import encode_raft, parse_raft
+from fastkv.raft.messages import APPEND, Message
 from fastkv.raft_log_types import Segment
 
-_APPEND: Final = int(Opcode.APPEND)
-_RAFT: Final = int(Opcode.RAFT)
+# mypyc looks up other globals by name.
+_encode_append: Final = encode_append
+_parse_append: Final = parse_append
+_encode_raft: Final = encode_raft
+_parse_raft: Final = parse_raft
 
-RAFT_BODY: Final = struct.Struct("<BBHIQQQQQQQQ")
-FORWARD_HEADER = struct.Struct("<IIQ")
-REJECT: Final = 0x01
-
-APPEND_KIND: Final = 5
-"""The message kind that carries entries, `raft.messages.APPEND`. It has its own opcode."""
+FORWARD_HEADER: Final = struct.Struct("<IIQ")
 
 
 def encode_message(message: Message) -> bytes:
     """Encode a Raft message as a frame."""
-    if message.kind == APPEND_KIND:
+    term, index, log_term, commit = message.term, message.index, message.log_term, message.commit
+    if message.kind == APPEND:
         batches = [(segment.term, segment.batch) for segment in message.segments]
-        body = encode_append(
-            message.term,
-            message.index,
-            message.log_term,
-            message.commit,
-            message.low_water,
-            message.context,
-            batches,
-        )
-        return encode_frame(_APPEND, 0, 0, 0, body)
-    body = RAFT_BODY.pack(
-        message.kind,
-        REJECT if message.reject else 0,
-        0,
-        0,
-        message.term,
-        message.index,
-        message.log_term,
-        message.commit,
-        message.hint_index,
-        message.hint_term,
-        message.context,
-        message.low_water,
-    )
-    return encode_frame(_RAFT, 0, 0, 0, body)
+        return _encode_append(term, index, log_term, commit, message.low_water, message.context, batches)
+    return _encode_raft(
+        message.kind, term, index, log_term, commit, message.reject, message.hint_index, message.hint_term,
+        message.context, message.low_water,
+    )  # fmt: skip
 
 
-def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:
-    """Decode an APPEND body. `make` is the `raft.Message` constructor. Raises ValueError if the body is invalid."""
-    term, prev_index, prev_term, commit, low_water, context, batches = parse_append(body)
-    segments = []
-    index = prev_index + 1
+def decode_append(sender: str, receiver: str, body: bytes) -> Message:
+    """Decode an APPEND body. Raises ValueError if it is invalid."""
+    term, index, log_term, commit, low_water, context, batches = _parse_append(body)
+    segments, last_index = [], index
     for batch_term, batch in batches:
-        segments.append(Segment(index, batch_term, batch))
-        index += batch.count
-    return make(
-        APPEND_KIND, sender, receiver, term, prev_index, prev_term, commit, False, 0, 0, context, low_water, segments
-    )
+        segments.append(segment := Segment(last_index + 1, batch_term, batch))
+        last_index = segment.last_index
+    return Message(APPEND, sender, receiver, term, index, log_term, commit, False, 0, 0, context, low_water, segments)
 
 
-def decode_raft(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:
-    """Decode a RAFT body. `make` is the `raft.Message` constructor. Raises ValueError if the body is invalid."""
-    if len(body) != RAFT_BODY.size:
-        raise ValueError(f"invalid RAFT body: expected {RAFT_BODY.size} bytes, got {len(body)}")
-    kind, flags, zero, more_zero, term, index, log_term, commit, hint_index, hint_term, context, low_water = (
-        RAFT_BODY.unpack(body)
-    )
-    if flags & ~REJECT or zero or more_zero:
-        raise ValueError("invalid RAFT body: reserved bits are set")
-    if kind == APPEND_KIND:
-        raise ValueError("invalid RAFT body: entries must be sent in APPEND frames")
-    reject = bool(flags & REJECT)
-    return make(
+def decode_raft(sender: str, receiver: str, body: bytes) -> Message:
+    """Decode a RAFT body. Raises ValueError if it is invalid."""
+    kind, term, index, log_term, commit, reject, hint_index, hint_term, context, low_water = _parse_raft(body)
+    return Message(
         kind, sender, receiver, term, index, log_term, commit, reject, hint_index, hint_term, context, low_water
     )
 

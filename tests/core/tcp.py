@@ -113,7 +113,7 @@ class Server:
         self.texts.append(received)
         connection.abort()
 
-    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
+    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes, is_alone: bool) -> None:
         self.peer_frames.append((node_id, opcode, code, request_id, body))
         self._changed.set()
 

@@ -26,8 +26,8 @@ from fastkv.storage.wal.format import (
     parse_state,
     record_bytes,
 )
-from fastkv.wire.peer import RAFT_BODY, REJECT
 from tests.e2e.trace import SENDS, SYNCS, WRITES, Call
+from tests.reference.raft_frames import RAFT_BODY, REJECT
 
 TRACED = ("openat", "close", "rename", "mkdir", "unlink")
 """The calls traced besides writes, syncs and sends."""

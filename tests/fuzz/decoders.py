@@ -382,10 +382,10 @@ CLIENT_REQUESTS = {
 }
 PEER_MESSAGES = {
     "append": Decoder(
-        lambda data: peer.decode_append("node-1", "node-2", data, Message), [body_of(peer.encode_message(APPEND))]
+        lambda data: peer.decode_append("node-1", "node-2", data), [body_of(peer.encode_message(APPEND))]
     ),
     "raft": Decoder(
-        lambda data: peer.decode_raft("node-1", "node-2", data, Message), [body_of(peer.encode_message(HEARTBEAT))]
+        lambda data: peer.decode_raft("node-1", "node-2", data), [body_of(peer.encode_message(HEARTBEAT))]
     ),
     "forward": Decoder(peer.decode_forward, [body_of(peer.encode_forward(1, batch_of(commands())))]),
     "results": Decoder(count_results, [bytes(32), struct.pack("<HBBIQ", 0, 0, 0, 3, 9) + b"abc"]),

@@ -69,9 +69,9 @@ class Wire:
         """Remove and return the sent Raft messages."""
         found = []
         for to, (_, _, _, body) in self.take(Opcode.RAFT):
-            found.append(decode_raft("node-1", to, body, Message))
+            found.append(decode_raft("node-1", to, body))
         for to, (_, _, _, body) in self.take(Opcode.APPEND):
-            found.append(decode_append("node-1", to, body, Message))
+            found.append(decode_append("node-1", to, body))
         return found
 
 
@@ -199,7 +199,7 @@ class Bench:
     def receive(self, message: Message) -> None:
         """Deliver a Raft message through its wire encoding."""
         for opcode, _, code, request_id, body in FrameReader(1 << 26).feed(encode_message(message)):
-            self.node.peer_frame(message.frm, opcode, code, request_id, body)
+            self.node.peer_frame(message.frm, opcode, code, request_id, body, is_alone=True)
         self.node.pump()
 
     def ask(self, opcode: int, body: bytes) -> list[Answer]:

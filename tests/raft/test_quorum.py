@@ -28,12 +28,12 @@ def test_reached_is_the_largest_value_that_a_majority_has(count: int) -> None:
     for values in itertools.product(range(4), repeat=count):
         value_of = dict(zip(voters, values, strict=True))
         expected = max(v for v in range(4) if sum(x >= v for x in values) > count / 2)
-        assert quorum.reached(voters, value_of) == expected
+        assert quorum.reached(tuple(voters), value_of) == expected
 
 
 def test_a_voter_without_a_value_has_reached_nothing() -> None:
-    assert quorum.reached("abc", {"a": 5}) == 0
-    assert quorum.reached("abc", {"a": 5, "b": 3, "stranger": 9}) == 3
+    assert quorum.reached(tuple("abc"), {"a": 5}) == 0
+    assert quorum.reached(tuple("abc"), {"a": 5, "b": 3, "stranger": 9}) == 3
 
 
 @pytest.mark.parametrize("count", range(1, 6))
@@ -63,7 +63,7 @@ def test_a_joint_decision_needs_both_majorities(voters: str, outgoing: str) -> N
     for values in itertools.product(range(3), repeat=len(everybody)):
         value_of = dict(zip(everybody, values, strict=True))
         expected = max(v for v in range(3) if agree({m for m in everybody if value_of[m] >= v}))
-        assert quorum.reached(voters, value_of, outgoing) == expected
+        assert quorum.reached(tuple(voters), value_of, tuple(outgoing)) == expected
     for votes in itertools.product((True, False, None), repeat=len(everybody)):
         cast = {name: vote for name, vote in zip(everybody, votes, strict=True) if vote is not None}
         if agree({m for m in everybody if cast.get(m) is True}):

@@ -173,8 +173,8 @@ FIELDS = {
     "masters run_id script_messages service sessions started_at stats stats_at_reset",
     RedisServer: "_clients _config _encryption _listeners _next_changes _node _service _tasks connections "
     "block failover limit pops receive_budget requests",
-    BinaryServer: "_backups _config _disk _disks _encryption _hello_timers _limit _node _on_fatal _on_peer _redis "
-    "_restored _server _service _tracing _watches connections peer_bytes receive_budget",
+    BinaryServer: "_backups _config _disk _disks _encryption _hello_timers _limit _node _on_peer _redis "
+    "_restored _server _service _watches connections peer_bytes peer_frame receive_budget",
     HttpProtocol: "_output _parser _queue _reservation _reserved _transport caller network probes_only server since",
     WatchStream: "_context _detached _history _loop _progress_revision _progress_timer _registry _requests _service "
     "_shared _watches call encode limit_bytes memory_bytes",

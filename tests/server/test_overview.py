@@ -60,7 +60,7 @@ def test_the_load_covers_all_protocols() -> None:
     raw.observe("put", "PRECONDITION_FAILED", 0.0)
     http.observe("delete", "OK", 0.0)
     http.observe("metrics", "INTERNAL_ERROR", 0.0)
-    load = overview_of(Node(), http, raw).report()["load"]
+    load = overview_of(Node(), http, raw).report({})["load"]
     assert load["reads"] == [1, *[0] * (BUCKETS - 2), 1]
     assert load["writes"] == [2, *[0] * (BUCKETS - 1)]
     assert load["failed"] == 0, "neither a client's own errors nor operations on no key"
@@ -70,12 +70,12 @@ def test_the_load_covers_all_protocols() -> None:
 def test_server_errors_count_as_failures(code: str) -> None:
     counters = RequestMetrics()
     counters.observe("put", code, 0.0)
-    assert overview_of(Node(), counters).report()["load"]["failed"] == 1
+    assert overview_of(Node(), counters).report({})["load"]["failed"] == 1
 
 
 def test_only_a_leader_reports_lag() -> None:
-    assert overview_of(Node()).report()["lags"] == {"node-1": 1, "node-2": 0, "node-3": 5}
-    assert "lags" not in overview_of(Node(FOLLOWER, "node-2")).report()
+    assert overview_of(Node()).report({"node-1": 1, "node-3": 5})["lags"] == {"node-1": 1, "node-3": 5}
+    assert "lags" not in overview_of(Node(FOLLOWER, "node-2")).report({})
 
 
 def test_members_on_the_leader() -> None:
@@ -124,7 +124,7 @@ def test_each_leadership_has_the_reason_reported_by_its_leader() -> None:
     node.election_reason = "stop"
     overview.record_leader("node-1", 6)
     assert overview.leads_because == {"silence": 1, "stop": 1}
-    assert overview.report()["leads_because"] == {"3": "silence", "6": "stop"}
+    assert overview.report({})["leads_because"] == {"3": "silence", "6": "stop"}
     node.heard["node-2"] = dataclasses.replace(STATUS, report={"leads_because": {"4": "slow_disk", "2": "silence"}})
     node.heard["node-3"] = dataclasses.replace(STATUS, report={"leads_because": {"5": 7}})
     reasons = [one["reason"] for one in described(node, overview)["leaderships"]]

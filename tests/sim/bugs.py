@@ -26,6 +26,7 @@ from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.tracker import Tracker
 from fastkv.api.redis.replies import NO_REPLY
 from fastkv.kv.state_machine import StateMachine
+from fastkv.node import Node
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.deadlines import Deadlines
 from fastkv.node.clocks.peer_clocks import Age, PeerClocks
@@ -40,7 +41,7 @@ from fastkv.node.requests.pending_writes import ProposalQueue
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.sequencer import Sequencer
 from fastkv.node.requests.watches import Watch, WatchFilter, WatchRegistry
-from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
+from fastkv.raft import Message, NotLeader, Raft, RaftLog, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.leader_state import LeaderState
@@ -141,6 +142,41 @@ def _() -> AbstractContextManager[Any]:
 @bug("ack-before-sync", "entries are acknowledged before they are on the disk")
 def _() -> AbstractContextManager[Any]:
     return mock.patch.object(Raft, "send_once_durable", Raft.send)
+
+
+@bug("ack-before-sync-without-pump", "a follower that skips the pump acknowledges before the sync", watchers=0)
+def _() -> AbstractContextManager[Any]:
+    persist = Node._persist_without_pump
+
+    def acknowledge_first(self: Node) -> None:
+        self._sender.send(self.raft.next_ready.send_after_persist)
+        persist(self)
+
+    return mock.patch.object(Node, "_persist_without_pump", acknowledge_first)
+
+
+@bug(
+    "vote-on-outdated-log", "a vote overlooks the entries that were persisted without a pump",
+    faults=(("crash leader", 2), ("cut off leader", 1)), fault_us=(10 * MS, 60 * MS), operations=(("put", 1),),
+    watchers=0, workers=0, changes=(),
+)  # fmt: skip
+@contextmanager
+def _() -> Iterator[None]:
+    persist, is_up_to_date = Node._persist_without_pump, RaftLog.is_up_to_date
+    unseen: dict[RaftLog, set[int]] = {}
+
+    def hide(self: Node) -> None:
+        for each in self.raft.next_ready.segments:
+            unseen.setdefault(self.raft.log, set()).update(range(each.first_index, each.last_index + 1))
+        persist(self)
+
+    def overlook(self: RaftLog, last_index: int, last_term: int) -> bool:
+        while last_index + 1 in unseen.get(self, ()):
+            last_index += 1
+        return is_up_to_date(self, last_index, last_term)
+
+    with mock.patch.object(Node, "_persist_without_pump", hide), mock.patch.object(RaftLog, "is_up_to_date", overlook):
+        yield
 
 
 @bug(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from fastkv.raft import LEADER, quorum
 from fastkv.raft.messages import APPEND_REPLY, VOTE, VOTE_REPLY
-from fastkv.wire.peer import RAFT_BODY, REJECT
+from tests.reference.raft_frames import RAFT_BODY, REJECT
 from tests.sim.memory_log import LogContent
 from tests.sim.oracle import Violation
 

@@ -22,7 +22,7 @@ from fastkv._core.log.command import DecodedCommand, decode_command, encode_comm
 from fastkv.chaos.operations import FOREVER
 from fastkv.raft.messages import KIND_NAMES
 from fastkv.version import PROTOCOL_VERSION
-from fastkv.wire.peer import REJECT
+from tests.reference.raft_frames import REJECT
 from tests.sim.clients import Client
 from tests.sim.durability import FRAME_HEADER_BYTES
 from tests.sim.events import MS

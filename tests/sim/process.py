@@ -106,7 +106,7 @@ class Process:
             elif opcode == Opcode.PEER_REPLY:
                 self.service.peers.receive_reply(sender, code, request_id, body)
             else:
-                self.node.peer_frame(sender, opcode, code, request_id, body)
+                self.node.peer_frame(sender, opcode, code, request_id, body, is_alone=self.world.events.chance(0.8))
 
     def lost(self, peer: str) -> None:
         """Report that the link to a peer broke."""
@@ -221,27 +221,34 @@ class Process:
             if needs_loop:
                 asyncio._set_running_loop(None)
         self._note_proposals()
+        if self.alive:
+            self._check()
+            self._run_threads()
 
     def wake(self) -> None:
         """Schedule an iteration of the node."""
         if not self._iteration_pending:
             self._iteration_pending = True
             delay = 1 + int(self.world.events.rng.random() * self.world.plan.iteration_us)
-            self.later(delay, self._run_pending_iteration)
+            self.later(delay, self._run_iteration)
 
-    def _run_pending_iteration(self) -> None:
-        if self._iteration_pending:      # otherwise a tick has already run it
+    def pump_now(self) -> None:
+        """Run an iteration, unless one is scheduled."""
+        if not self._iteration_pending:
+            self._iteration_pending = True
             self._run_iteration()
 
     def _run_iteration(self) -> None:
-        self._iteration_pending = False
         self.ticker.count()
+        self._iteration_pending = False
         try:
             self.node.pump()
         finally:        # the disk may fail after a batch was sent
             self.world.batches.observe(self)
         self.ticker.reschedule()
-        self._check()
+
+    def _run_threads(self) -> None:
+        """Start the work that the log and the store have queued."""
         if not self._syncing:
             self._sync()
         if self.store.jobs and not self._working:
@@ -274,10 +281,8 @@ class Process:
         self.store.complete()
 
     def _tick(self, passed: int) -> None:
-        self._iteration_pending = True       # the iteration runs at the end of this function
         self.node.tick(passed)
         self._note_wall_clock_init()
-        self._run_iteration()
 
     # -- invariants ----------------------------------------------------------------------------------------------------
 

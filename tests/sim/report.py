@@ -9,7 +9,7 @@ from fastkv._core.log.append_entries import parse_append
 from fastkv.chaos.counterexample import smallest_window
 from fastkv.chaos.formatting import window_lines
 from fastkv.raft import messages
-from fastkv.wire.peer import RAFT_BODY, REJECT
+from tests.reference.raft_frames import RAFT_BODY, REJECT
 from tests.sim.durability import FRAME_HEADER_BYTES
 from tests.sim.events import MS
 from tests.sim.oracle import Violation

@@ -13,7 +13,10 @@ from tests.sim.world import World
 pytestmark = [pytest.mark.integration, pytest.mark.interpreted]
 
 REVERTED = list(BUGS)[list(BUGS).index("lease-ignores-grants") :]
-SAMPLE = (*REVERTED, "ack-before-sync", "vote-not-synced", "put-ignores-database", "redis-unapplied-log")
+SAMPLE = (
+    *REVERTED, "ack-before-sync", "ack-before-sync-without-pump", "vote-not-synced", "put-ignores-database",
+    "redis-unapplied-log",
+)  # fmt: skip
 """Most runs that are made for one of these catch it."""
 RARE = ("one-chunk-per-timeout", "early-broadcast", "lease-ignores-grants", "clock-step-expires-fields")
 """Ordinary seeds take minutes or more to find these."""

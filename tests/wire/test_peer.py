@@ -18,9 +18,7 @@ from fastkv.raft import messages
 from fastkv.raft.messages import Message
 from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import (
-    APPEND_KIND,
     FORWARD_HEADER,
-    RAFT_BODY,
     decode_append,
     decode_forward,
     decode_publish,
@@ -30,11 +28,12 @@ from fastkv.wire.peer import (
     encode_publish,
 )
 from tests.core.strategies import damaged, entry_lists, u8, u64
+from tests.reference.raft_frames import RAFT_BODY
 
 FIELDS = [name for name in dir(Message) if name != "segments" and not name.startswith("_")]
 raft_messages = st.builds(
     Message,
-    kind=st.integers(0, 255).filter(lambda kind: kind != APPEND_KIND),
+    kind=st.integers(0, 255).filter(lambda kind: kind != messages.APPEND),
     frm=st.just("node-1"),
     to=st.just("node-2"),
     term=u64,
@@ -72,7 +71,7 @@ def append_messages(draw: st.DrawFn) -> Message:
     terms = sorted(draw(st.lists(u64, min_size=len(runs) + 2, max_size=len(runs) + 2)))
     index = draw(st.integers(0, 2**63))
     message = Message(
-        APPEND_KIND, "node-1", "node-2", terms[-1], index, terms[0],
+        messages.APPEND, "node-1", "node-2", terms[-1], index, terms[0],
         commit=draw(u64), context=draw(u64), low_water=draw(u64), segments=[],
     )  # fmt: skip
     for term, run in zip(terms[1:-1], runs, strict=True):
@@ -94,14 +93,14 @@ def fields(message: Message) -> list[object]:
 def test_raft_message_round_trips(message: Message) -> None:
     opcode, flags, code, request_id, body = only_frame(encode_message(message))
     assert (opcode, flags, code, request_id) == (Opcode.RAFT, 0, 0, 0)
-    assert fields(decode_raft("node-1", "node-2", body, Message)) == fields(message)
+    assert fields(decode_raft("node-1", "node-2", body)) == fields(message)
 
 
 @given(append_messages())
 def test_append_round_trips(message: Message) -> None:
     opcode, flags, code, request_id, body = only_frame(encode_message(message))
     assert (opcode, flags, code, request_id) == (Opcode.APPEND, 0, 0, 0)
-    decoded = decode_append("node-1", "node-2", body, Message)
+    decoded = decode_append("node-1", "node-2", body)
     assert fields(decoded) == fields(message)
     assert decoded.segments == message.segments
 
@@ -122,13 +121,13 @@ def test_forwarded_batch_round_trips(entries: list[tuple[int, bytes]], forward_i
 )
 def test_corrupt_bytes_are_refused_or_decode_differently(body: bytes) -> None:
     try:
-        message = decode_raft("a", "b", body, Message)
+        message = decode_raft("a", "b", body)
     except ValueError:
         pass
     else:
         assert encode_message(message)[16:] == body
     try:
-        message = decode_append("a", "b", body, Message)
+        message = decode_append("a", "b", body)
     except ValueError:
         pass
     else:
@@ -141,22 +140,18 @@ def test_corrupt_bytes_are_refused_or_decode_differently(body: bytes) -> None:
         assert encode_forward(1, batch)[16:] == body
 
 
-def test_kinds_have_the_numbers_of_the_protocol() -> None:
-    assert messages.APPEND == APPEND_KIND
-
-
-@pytest.mark.parametrize(("at", "value"), [(1, 2), (1, 0x81), (2, 1), (3, 1), (4, 1), (7, 1), (0, APPEND_KIND)])
+@pytest.mark.parametrize(("at", "value"), [(1, 2), (1, 0x81), (2, 1), (3, 1), (4, 1), (7, 1), (0, messages.APPEND)])
 def test_raft_body_with_reserved_bits_or_the_wrong_kind_is_refused(at: int, value: int) -> None:
     body = bytearray(encode_message(Message(1, "a", "b", 1))[16:])
     body[at] = value
     with pytest.raises(ValueError, match=r"reserved bits|APPEND frames"):
-        decode_raft("a", "b", bytes(body), Message)
+        decode_raft("a", "b", bytes(body))
 
 
 @given(st.binary(max_size=100).filter(lambda body: len(body) != RAFT_BODY.size))
 def test_raft_body_of_another_length_is_refused(body: bytes) -> None:
     with pytest.raises(ValueError, match="72 bytes"):
-        decode_raft("a", "b", body, Message)
+        decode_raft("a", "b", body)
 
 
 def forward_body(entries: list[tuple[int, bytes]], *, count: int | None = None, nbytes: int | None = None) -> bytes:

@@ -227,6 +227,20 @@ cdef class BaseConnection(Sink):
         return 0
 
 
+def send_directly(transport, int fd, bytes data not None):
+    """Write to the socket of a plaintext transport that has nothing queued, and pass only the rest to the transport.
+
+    The transport would not write before the end of the event loop's iteration. It also reports any error. Returns
+    whether it still has nothing queued.
+    """
+    if transport.is_closing():      # the descriptor may belong to another socket by now
+        return False
+    cdef ssize_t sent = max(0, c_send(fd, <const char*>data, len(data), MSG_DONTWAIT | MSG_NOSIGNAL))
+    if sent < len(data):
+        transport.write(data[sent:])
+    return sent == len(data)
+
+
 cdef object find_tcp_transport(transport):
     """Return the TCP transport below one of uvloop's TLS transports, or None for another event loop.
 

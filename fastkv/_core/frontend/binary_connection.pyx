@@ -69,7 +69,7 @@ cdef class BinaryConnection(BaseConnection):
     * `hello(connection, request_id, body)`: the owner replies and calls `configure`;
     * `request(connection, opcode, request_id, body, db)`: a client request that the ingress does not handle;
     * `resp_detected(connection, received)`: text arrived instead of a frame; the owner calls `release_transport`;
-    * `peer_frame(node_id, opcode, code, request_id, body)`: every frame from a peer, except PING;
+    * `peer_frame(node_id, opcode, code, request_id, body, is_alone)`: every frame from a peer, except PING;
     * `protocol_error(connection, status, text)`: an ERROR frame was sent, and the connection is closing;
     * `receive_budget`: the memory for a client's large frames.
     """
@@ -121,6 +121,8 @@ cdef class BinaryConnection(BaseConnection):
         self.owner.connection_lost(self)
 
     def get_buffer(self, Py_ssize_t sizehint):
+        if self.reader.view is not None and not self.reader.end:
+            return self.reader.view
         return self.reader.get_buffer(sizehint)
 
     def buffer_updated(self, Py_ssize_t nbytes):
@@ -143,7 +145,10 @@ cdef class BinaryConnection(BaseConnection):
             if self.role == CLIENT:
                 text = refusal(Limit.FRAME_SIZE, error.nbytes, self.reader.limit_bytes).decode()
             self.close_with_error(Status.FRAME_TOO_LARGE, text)
-        self.reader.compact()
+        if self.role == PEER and self.reader.start == self.reader.end and self.reader.capacity == READ_BYTES:
+            self.reader.start = self.reader.end = 0     # there are few peers, so each can keep its buffer
+        else:
+            self.reader.compact()
         if self.role == CLOSING:
             self.close()
         elif self.role == CLIENT and self.reader.end >= READ_BYTES:
@@ -218,7 +223,8 @@ cdef class BinaryConnection(BaseConnection):
                 NULL, 0, frame.body, frame.length)
             self.ingress.request_wake()
         elif self.role == PEER:
-            self.owner.peer_frame(self.peer_id, frame.opcode, frame.code, frame.request_id, body)
+            is_alone = self.reader.end == FRAME_HEADER_BYTES + <Py_ssize_t>frame.length
+            self.owner.peer_frame(self.peer_id, frame.opcode, frame.code, frame.request_id, body, is_alone)
         elif self.role == CLIENT and frame.opcode != Opcode.WATCH and self.is_congested(0):
             self.ingress.reject(self, frame.request_id, frame.opcode, Status.OVERLOADED)
         elif self.role == CLIENT:

@@ -26,6 +26,7 @@ cdef class Ingress:
     cdef WriteBatch deferred                # writes that need a newer protocol version, and separated keep-alives
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
+    cdef bint has_other_work        # the node was woken for something that is in no batch
     cdef bint awake
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
@@ -45,6 +46,7 @@ cdef class Ingress:
     cdef public object random_bits          # random_bits(n) returns an unpredictable n-bit number
 
     cdef int wake(self) except -1
+    cpdef reset_wake(self)
     cdef int wake_for(self, WriteBatch batch) except -1
     cdef int64_t age_now(self) except -1
     cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1

@@ -401,7 +401,8 @@ cdef class Ingress:
         self.wake()
 
     def request_wake(self):
-        """Make the node run at the end of this event-loop iteration."""
+        """Make the node run at the end of this event-loop iteration, and look for background work."""
+        self.has_other_work = True
         self.wake()
 
     @property
@@ -439,7 +440,7 @@ cdef class Ingress:
 
     def take_reads(self):
         """Remove and return all open reads, including lease reads; None if there are none."""
-        if self.lease_reads.waiters.count:
+        if len(self.lease_reads):
             self.reads.merge(self.lease_reads)
             self.lease_reads = ReadBatch()
         return self.take_unleased_reads()
@@ -460,9 +461,9 @@ cdef class Ingress:
         self.lease_reads = ReadBatch()
         return batch
 
-    def reset_wake(self):
+    cpdef reset_wake(self):
         """Record that the node is starting to run, so that the next request wakes it again."""
-        self.awake = False
+        self.awake = self.has_other_work = False
 
 
 cdef inline Py_ssize_t entry_limit_bytes(Ingress ingress) noexcept:

@@ -6,10 +6,11 @@ buffer. A metrics scrape reads the arrays.
 """
 
 cimport cython
-from libc.stdint cimport INT64_MAX
-from libc.string cimport memset
+from libc.stdint cimport INT64_MAX, uint64_t
+from libc.string cimport memcmp, memset
 
 BOUNDS_S = tuple([LIMITS_US[i] / 1e6 for i in range(BOUNDS)])
+cdef uint64_t[STATUSES] NO_REPLIES
 
 
 @cython.final
@@ -53,9 +54,11 @@ cdef class RequestStats:
 
     def totals(self):
         """Return the reply counts by (opcode, status). Out-of-range values appear as 0 and STATUSES - 1."""
+        cdef int opcode, status
         return {
             (opcode, status): self.counts.replies[opcode][status]
             for opcode in range(OPCODES)
+            if memcmp(self.counts.replies[opcode], NO_REPLIES, sizeof(NO_REPLIES))
             for status in range(STATUSES)
             if self.counts.replies[opcode][status]
         }

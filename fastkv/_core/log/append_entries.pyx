@@ -8,11 +8,13 @@ then for each batch `u64 term | u32 count | u32 bytes | u64 xxh3_64 of the paylo
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
+from fastkv._core.codes cimport Opcode
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u32, read_u64, store_u32, store_u64
 from fastkv._core.log.entry cimport EntryBatch
+from fastkv._core.log.peer_frame cimport new_frame
 
 cdef enum:
     HEADER_BYTES = 56
@@ -23,15 +25,13 @@ def encode_append(
     uint64_t term, uint64_t prev_index, uint64_t prev_term, uint64_t commit, uint64_t low_water, uint64_t context,
     list batches not None,
 ):
-    """Encode the body of an APPEND frame. `batches` is a list of (term, EntryBatch)."""
+    """Encode an APPEND frame. `batches` is a list of (term, EntryBatch)."""
     cdef Py_ssize_t nbytes = HEADER_BYTES
     cdef EntryBatch batch
-    cdef bytes body
-    cdef uint8_t* at
+    cdef uint8_t* at = NULL
     for _, batch in batches:
         nbytes += BATCH_HEADER_BYTES + PyBytes_GET_SIZE(batch.data)
-    body = PyBytes_FromStringAndSize(NULL, nbytes)
-    at = <uint8_t*>PyBytes_AS_STRING(body)
+    frame = new_frame(Opcode.APPEND, nbytes, &at)
     store_u64(at, term)
     store_u64(at + 8, prev_index)
     store_u64(at + 16, prev_term)
@@ -49,7 +49,7 @@ def encode_append(
         store_u64(at + 16, batch.checksum)
         memcpy(at + BATCH_HEADER_BYTES, PyBytes_AS_STRING(batch.data), nbytes)
         at += BATCH_HEADER_BYTES + nbytes
-    return body
+    return frame
 
 
 def parse_append(bytes body not None):
@@ -60,7 +60,7 @@ def parse_append(bytes body not None):
     """
     cdef Cursor cursor
     cdef uint64_t term = 0, prev_index = 0, prev_term = 0, commit = 0, low_water = 0, context = 0
-    cdef uint64_t last_index, batch_term, last_term
+    cdef uint64_t last_index, batch_term = 0, last_term
     cdef uint32_t count = 0, reserved = 0, i
     cdef EntryBatch batch
     cdef list batches = []
@@ -75,10 +75,10 @@ def parse_append(bytes body not None):
         raise ValueError("APPEND body has reserved bits set")
     last_index, last_term = prev_index, prev_term
     for i in range(count):
-        batch_term, batch = parse_batch(&cursor, i)
+        batch = parse_batch(&cursor, i, &batch_term)
         if batch_term < last_term:
             raise ValueError(f"batch {i} has term {batch_term}, lower than the previous term {last_term}")
-        if <uint64_t>batch.count > 0xFFFF_FFFF_FFFF_FFFF - last_index:
+        if <uint64_t>batch.count > UINT64_MAX - last_index:
             raise ValueError(f"batch {i} overflows the log index after {last_index}")
         last_term = batch_term
         last_index += <uint64_t>batch.count
@@ -90,17 +90,17 @@ def parse_append(bytes body not None):
     return term, prev_index, prev_term, commit, low_water, context, batches
 
 
-cdef tuple parse_batch(Cursor* cursor, uint32_t number):
-    cdef uint64_t term = 0, checksum = 0
+cdef EntryBatch parse_batch(Cursor* cursor, uint32_t number, uint64_t* term):
+    cdef uint64_t checksum = 0
     cdef uint32_t count = 0, nbytes = 0
     cdef const uint8_t* payload = NULL
     if (
-        read_u64(cursor, &term) < 0 or read_u32(cursor, &count) < 0 or read_u32(cursor, &nbytes) < 0
+        read_u64(cursor, term) < 0 or read_u32(cursor, &count) < 0 or read_u32(cursor, &nbytes) < 0
         or read_u64(cursor, &checksum) < 0 or read_span(cursor, nbytes, &payload) < 0
     ):
         raise ValueError(f"APPEND body is truncated in batch {number}")
     # The receiver's only copy: from the frame into the bytes that both the WAL and the in-memory log use.
-    return term, EntryBatch(PyBytes_FromStringAndSize(<const char*>payload, nbytes), count, checksum)
+    return EntryBatch(PyBytes_FromStringAndSize(<const char*>payload, nbytes), count, checksum)
 
 
 def fill(segments, uint64_t first_index, Py_ssize_t max_bytes, Py_ssize_t max_entries):

@@ -225,6 +225,12 @@ cdef EntryBatch unchecked(bytes data, Py_ssize_t count):
     return batch
 
 
+def join_batches(list batches not None):
+    """Return one batch with the entries of several small ones."""
+    cdef EntryBatch batch
+    return unchecked(b"".join([batch.data for batch in batches]), sum([batch.count for batch in batches]))
+
+
 cdef class BatchBuilder:
     """An open batch, to which entries are appended until `take` is called."""
 

@@ -1,18 +1,18 @@
-"""Parsing and validation of write-ahead log records, singly and in runs.
+"""Encoding, parsing and validation of write-ahead log records, singly and in runs.
 
-docs/architecture/wal.md specifies the format, and `storage.wal.format` writes it. A lightly loaded cluster writes one
-small entry per record, so a few segments can hold a million records. Recovery therefore scans them here and receives
-whole runs.
+docs/architecture/wal.md specifies the format. A lightly loaded cluster writes one small entry per record, so a few
+segments can hold a million records. Recovery therefore scans them here and receives whole runs.
 """
 
 from cpython.buffer cimport PyBUF_READ
 from cpython.memoryview cimport PyMemoryView_FromMemory
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memset
+from libc.string cimport memmove, memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Kind
-from fastkv._core.cursor cimport load_u16, load_u32, load_u64
+from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u32, store_u64
+from fastkv._core.log.entry cimport EntryBatch
 
 from xxhash import xxh3_64_intdigest
 
@@ -94,6 +94,79 @@ cdef int load(const uint8_t[::1] data, Py_ssize_t offset, uint64_t position, obj
         and 0 < out.entry_count <= out.length // ENTRY_BYTES
         and 0 < out.first_index < <uint64_t>1 << 63
     )
+
+
+cdef bytes encode(Record* record, object salt):
+    """Return the header of a record, and set its `chain`."""
+    cdef uint8_t[HEADER_BYTES] at
+    store_u32(at, record.length)
+    store_u32(at + 4, record.kind)
+    store_u64(at + 8, record.position)
+    store_u64(at + 16, record.first_index)
+    store_u64(at + 24, record.entry_count)
+    store_u64(at + 32, record.term)
+    store_u64(at + 40, record.durable_position)
+    store_u64(at + 48, record.commit)
+    store_u64(at + 56, record.payload_checksum)
+    store_u64(at + 64, record.previous_chain)
+    record.chain = xxh3_64_intdigest(at[:CHECKED_BYTES], salt)
+    store_u64(at + CHECKED_BYTES, record.chain)
+    return at[:HEADER_BYTES]
+
+
+def encode_record_header(
+    kind, payload_bytes, payload_checksum, *, position, first_index, entry_count, term, durable_position, commit,
+    previous_chain, salt,
+):
+    """Return a record's encoded header, and the chain checksum for the next record."""
+    cdef Record record = Record(
+        payload_bytes, kind, position, first_index, entry_count, term, durable_position, commit, payload_checksum,
+        previous_chain, 0)
+    header = encode(&record, salt)
+    return header, record.chain
+
+
+cdef class RecordChain:
+    """The end of a log. It links each record to the previous one, and submits it to `writer`, a new `WalWriter`.
+
+    Tickets count the records from 1.
+    """
+
+    cdef object writer, salt
+    cdef readonly uint64_t chain
+    cdef uint64_t ticket
+    cdef WriteBuffer ends           # the u64 position after each record, from the last that is known to be durable
+
+    def __init__(self, writer, salt, uint64_t chain, uint64_t position):
+        self.writer, self.salt, self.chain, self.ends = writer, salt, chain, WriteBuffer()
+        self.ends.put_u64(position)
+
+    cpdef uint64_t durable_position(self) except? 0:
+        """Return the position before which everything is durable."""
+        cdef Py_ssize_t nbytes = 8 * (1 + self.ticket - <uint64_t>self.writer.durable_ticket)
+        if 0 < nbytes < self.ends.length:
+            memmove(self.ends.data, self.ends.data + self.ends.length - nbytes, nbytes)
+            self.ends.length = nbytes
+        return load_u64(self.ends.data)
+
+    def write(
+        self, fd, uint64_t position, uint8_t kind, payload, uint64_t first_index, uint64_t term, uint64_t commit,
+        bytes before not None,
+    ):
+        """Submit a record, preceded by the bytes `before`. The payload of ENTRIES is a batch, and otherwise bytes."""
+        cdef EntryBatch batch = payload if kind == KIND_ENTRIES else None
+        cdef bytes data = payload if batch is None else batch.data
+        cdef uint64_t checksum = xxh3_64_intdigest(data) if batch is None else batch.checksum
+        cdef Record record = Record(
+            len(data), kind, position, first_index, 0 if batch is None else batch.count, term, self.durable_position(),
+            commit, checksum, self.chain, 0)
+        cdef Py_ssize_t padding = -len(data) & (ALIGNMENT - 1)
+        cdef bytes header = encode(&record, self.salt)
+        self.writer.submit(
+            fd, <uint32_t>position - len(before), before + header if before else header, data, padding,
+            self.ticket + 1, record.entry_count)
+        self.ticket, self.chain = self.ticket + 1, record.chain
+        self.ends.put_u64(position + HEADER_BYTES + len(data) + padding)
 
 
 def parse_record(const uint8_t[::1] data not None, Py_ssize_t offset, uint64_t position, uint64_t salt):

@@ -11,7 +11,7 @@ cdef class WalWriter:
     cdef bint running
     cdef Jobs staged
     cdef uint64_t last_ticket
-    cdef object _held       # deque of (ticket, header, payload)
+    cdef list _held         # (ticket, header, payload)
 
     cdef int stage(self, Job* job) except -1
     cdef int release_durable(self, uint64_t durable) except -1

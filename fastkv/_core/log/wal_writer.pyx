@@ -32,7 +32,6 @@ from fastkv._core.log.wal_thread cimport (
 )
 
 import os
-from collections import deque
 
 cdef uint64_t FOREVER_NS = 0xFFFF_FFFF_FFFF_FFFF
 cdef uint64_t CHECK_SIGNALS_NS = 100_000_000
@@ -58,7 +57,7 @@ cdef class WalWriter:
         memset(&self.staged, 0, sizeof(self.staged))
         self.running = False
         self.last_ticket = 0
-        self._held = deque()
+        self._held = []
         self.shared.event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)
         if self.shared.event_fd < 0:
             raise OSError(errno, os.strerror(errno))
@@ -170,9 +169,11 @@ cdef class WalWriter:
 
     cdef int release_durable(self, uint64_t durable) except -1:
         """Release the buffers of the jobs that are durable."""
-        held = self._held
-        while held and held[0][0] <= durable:
-            held.popleft()
+        cdef Py_ssize_t count = 0
+        while count < len(self._held) and <uint64_t>(<tuple>self._held[count])[0] <= durable:
+            count += 1
+        if count:
+            del self._held[:count]
         return 0
 
     def notify_at(self, uint64_t ticket):
@@ -206,11 +207,13 @@ cdef class WalWriter:
                 break
             if errno != EINTR:
                 raise OSError(errno, os.strerror(errno))
-        durable = self.durable_ticket
+        pthread_mutex_lock(&self.shared.lock)
+        cdef uint64_t durable = self.shared.durable
+        cdef bint has_failed = self.shared.error != 0
+        pthread_mutex_unlock(&self.shared.lock)
         self.release_durable(durable)
-        error = self.error
-        if error is not None:
-            raise error
+        if has_failed:
+            raise self.error
         return durable
 
     def wait(self, uint64_t ticket, timeout_s=None):

@@ -1,9 +1,16 @@
 from collections.abc import Callable
+from enum import IntEnum
 from typing import final
 
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.requests import CommandBatch
+
+class Pending(IntEnum):
+    PENDING_WRITES = 1
+    PENDING_READS = 2
+    PENDING_COMMANDS = 4
+    PENDING_BACKGROUND = 8
 
 @final
 class CommandIngress:
@@ -11,6 +18,7 @@ class CommandIngress:
     engine: Engine
     reader: Engine
     wakes: bool
+    has_lease: Callable[[], bool] | None
     def __init__(self, ingress: Ingress, engine: Engine, read_time: Callable[[], tuple[int, bool]]) -> None: ...
     def refusal(self, writes: bool) -> int: ...
     def open_writes(self) -> CommandBatch | None: ...
@@ -18,6 +26,7 @@ class CommandIngress:
     def serve_stale(self, batch: CommandBatch) -> None: ...
     @property
     def has_writes(self) -> bool: ...
+    def begin_iteration(self) -> int: ...
     def resume_reads(self) -> None: ...
     def fail_paused_reads(self, status: int) -> None: ...
     def take_writes(self) -> CommandBatch: ...

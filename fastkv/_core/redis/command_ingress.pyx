@@ -11,6 +11,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport EFFECTS_MIN_VERSION, PIPELINING_MIN_VERSION, Status
 from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiter
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.engine cimport (
@@ -50,11 +51,15 @@ cdef class CommandIngress:
         """Return the Status with which a request is refused now, or OK."""
         cdef int status = self.ingress.refuse_writes if writes else self.ingress.refuse_reads
         cdef CommandBatch batch = self.writes if writes else self.reads
+        if not writes and self.is_open(self.lease_reads) and size_of(self.lease_reads) > self.ingress.open_limit_bytes:
+            batch = self.lease_reads
         if status == Status.OK and self.is_open(batch) and size_of(batch) > self.ingress.open_limit_bytes:
             return Status.OVERLOADED
         return status
 
     cdef bint is_open(self, CommandBatch batch) noexcept:
+        if batch is self.lease_reads:
+            return self.lease_round is self.ingress.lease_reads
         return batch is self.writes or batch is self.reads and self.read_round is self.ingress.reads
 
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept:
@@ -79,15 +84,26 @@ cdef class CommandIngress:
 
     cpdef CommandBatch open_reads(self):
         """Return the batch of the next read round, or None if reads are refused."""
-        cdef ReadJob job
         if self.refusal(False):
             return None
         if self.read_round is not self.ingress.reads:
-            self.reads, self.read_round = CommandBatch(), self.ingress.reads
-            job = ReadJob(self, self.reads, False)
-            self.ingress.reads.tasks.append((job.serve, job.fail))
+            self.reads, self.read_round = join_round(self, self.ingress.reads), self.ingress.reads
         self.ingress.wake()
         return self.reads
+
+    cdef CommandBatch open_for_client(self, bint writes):
+        if writes:
+            return self.open_writes()
+        if self.has_lease is None or self.refusal(False):
+            return self.open_reads()
+        if self.lease_round is not self.ingress.lease_reads:
+            self.lease_reads, self.lease_round = join_round(self, self.ingress.lease_reads), self.ingress.lease_reads
+        self.ingress.wake()
+        return self.lease_reads
+
+    cdef int serve_by_lease(self, CommandBatch batch) except -1:
+        ReadJob(self, batch, False).serve()
+        return 0
 
     cpdef object serve_stale(self, CommandBatch batch):
         """Serve a batch of reads from this node's local state."""
@@ -98,8 +114,22 @@ cdef class CommandIngress:
             job.serve()
         self.ingress.wake()         # so that the node flushes the replies
 
+    def begin_iteration(self):
+        """Return the `Pending` work of both ingresses, and let the next request wake the node again."""
+        cdef Ingress ingress = self.ingress
+        cdef int pending = PENDING_BACKGROUND if ingress.has_other_work or self.paused else 0
+        if ingress.writes.entries.count or ingress.deferred.entries.count:
+            pending |= PENDING_WRITES
+        if len(ingress.reads) or len(ingress.lease_reads):
+            pending |= PENDING_READS
+        if self.writes.waiters.count or self.writes.members:
+            pending |= PENDING_COMMANDS
+        ingress.reset_wake()
+        self.read_limit = ingress.table.work + ingress.table.slice_work // READ_SHARE
+        return pending
+
     def resume_reads(self):
-        """Give the paused jobs their turns. Call it once in each pump."""
+        """Give the paused jobs their turns."""
         cdef Keyspace table = self.ingress.table
         self.read_limit = table.work + table.slice_work // READ_SHARE
         if self.ingress.refuse_reads:
@@ -127,6 +157,13 @@ cdef class CommandIngress:
         self.writes.close()
         taken, self.writes = self.writes, CommandBatch()
         return taken
+
+
+cdef CommandBatch join_round(CommandIngress owner, ReadBatch reads):
+    """Return a new batch, which is served with these reads."""
+    cdef ReadJob job = ReadJob(owner, CommandBatch(), False)
+    reads.tasks.append((job.serve, job.fail))
+    return job.batch
 
 
 @cython.final

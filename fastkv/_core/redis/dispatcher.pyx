@@ -12,6 +12,8 @@ Everything else, including most errors, is left to the owner (`api/redis/server.
 
 A connection that uses stale reads still reads its own writes. A follower may answer a write before applying it, so
 reads after a write are linearizable until one of them is answered.
+
+With lease reads, the leader serves a single read immediately. A pipeline is cheaper as a batch, in the next pump.
 """
 
 from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
@@ -37,7 +39,7 @@ from fastkv._core.redis.pipeline cimport (
     EMPTY, JOINED, MESSAGE, MIGHT_BLOCK, ORDINARY, Pipeline, Request, RequestKind, SENT, STOPPED, STOPPING, TRANSACTION,
 )
 from fastkv._core.redis.requests cimport (
-    CANCELLED, CommandBatch, ENCODED_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED,
+    CANCELLED, CommandBatch, ENCODED_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
     WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed,
 )
 from fastkv._core.redis.slices cimport borrow, is_option
@@ -93,13 +95,13 @@ cdef class Dispatcher(BaseConnection):
             return run_locally(self, command, arguments)
         if command.timeout_at and command.find_timeout(arguments):
             return try_blocking(self, command, arguments, nbytes, is_last)
-        return send_command(self, command, arguments, nbytes, ORDINARY)
+        return send_command(self, command, arguments, nbytes, ORDINARY, is_last)
 
     cdef int resume(self) except -1:
         if self.pipeline.request(self.pipeline.head).kind == MIGHT_BLOCK and not self.finds_elements:
             return start_blocking(self)
         cdef bint writes = self.pipeline.writes
-        cdef CommandBatch batch = self.commands.open_writes() if writes else self.commands.open_reads()
+        cdef CommandBatch batch = self.commands.open_for_client(writes)
         if batch is not None:
             return self.pipeline.join(batch, self, self.state.client, writes)
         while self.pipeline.stage != EMPTY:
@@ -199,7 +201,7 @@ cdef Request* add_request(
         return NULL
     if pipeline.stage == EMPTY:
         if batch is None:
-            batch = self.commands.open_writes() if writes else self.commands.open_reads()
+            batch = self.commands.open_for_client(writes)
         if batch is None:
             refuse(self, metric, self.commands.refusal(writes), b"")
             return NULL
@@ -211,10 +213,10 @@ cdef Request* add_request(
 
 
 cdef Verdict send_command(
-    Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes, RequestKind kind,
+    Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes, RequestKind kind, bint is_last=False,
 ) except *:
     cdef bint writes = command.traits & WRITES != 0 or kind == MIGHT_BLOCK
-    cdef CommandBatch stale = None
+    cdef CommandBatch local = None
     if command is OBJECT and is_option(arguments.at(1), "idletime"):    # only the leader knows the reads of all nodes
         writes = self.commands.engine.workspace.table.recency.is_tracked[self.state.client.db]
     if may_publish(command.traits) and self.state.route == BY_LINKS:
@@ -223,18 +225,28 @@ cdef Verdict send_command(
         return NOT_YET
     if command.traits & SCANS and self.pipeline.stage != EMPTY and self.pipeline.writes:
         return NOT_YET              # on the leader, it would delay all writes
-    if self.state.stale and self.pipeline.stage == EMPTY:
-        stale = None if writes or self.state.wrote or command.traits & SCANS else CommandBatch()
+    if self.pipeline.stage == EMPTY and not writes and not command.traits & SCANS:
+        if not self.state.wrote if self.state.stale else is_last and may_use_lease(self):
+            local = CommandBatch()
     self.state.used_db = True
-    cdef Request* request = add_request(self, kind, command.metric, writes, nbytes, stale)
+    cdef Request* request = add_request(self, kind, command.metric, writes, nbytes, local)
     if request == NULL:
         return DISPATCHED
     if command.traits & RUNS_SCRIPT:
         note_script(self, command, arguments)
     write_request(self, request, command, arguments)
-    if stale is not None:
-        self.commands.serve_stale(stale)
+    if local is not None and self.state.stale:
+        self.commands.serve_stale(local)
+    elif local is not None:
+        self.commands.serve_by_lease(local)
     return DISPATCHED
+
+
+cdef inline bint may_use_lease(Dispatcher self) except -1:
+    """Return whether a read needs no pump. A tracked one does, because a pump sends the invalidations."""
+    if self.commands.has_lease is None or self.state.client.flags & TRACKED or self.commands.ingress.refuse_reads:
+        return False
+    return self.commands.has_lease()
 
 
 cdef inline int write_request(Dispatcher self, Request* request, Command command, Arguments arguments) except -1:

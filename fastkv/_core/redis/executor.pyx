@@ -86,6 +86,7 @@ cdef class Executor:
     cdef list ended                 # (job, its keys that are still in the index)
     cdef object woken               # blocked jobs to retry, in order
     cdef bint has_answered_woken    # in the current entry
+    cdef bint may_restart           # the current run has no fiber
     cdef Py_ssize_t slice_bytes
     cdef uint64_t pauses            # of the table, when the entry began
     cdef readonly Py_ssize_t queued_bytes
@@ -167,11 +168,12 @@ cdef class Executor:
         cdef Job job
         self.woken.extend([job for job in self.blocked if not job.key_type])
 
-    def run(self, uint64_t now_ms):
+    def run(self, uint64_t now_ms, bint may_restart=False):
         """Execute jobs for a few milliseconds, and then do background work. Return a batch with the entry, or None.
 
-        While no entry is in flight, call it in a fiber, so that a long request can pause. If a record is only on disk,
-        the table's `fetch_queue` is not empty afterwards. Fetch it before the next call.
+        With `may_restart` or an entry in flight, a long request is rolled back and sets `overlay.needs_drain`.
+        Otherwise call it in a fiber, so that such a request can pause. If a record is only on disk, the table's
+        `fetch_queue` is not empty afterwards. Fetch it before the next call.
         """
         cdef Keyspace table = self.workspace.table
         cdef bint blocking = table.blocking
@@ -181,7 +183,8 @@ cdef class Executor:
         self.engine.limiter.begin_entry()
         self.engine.context.has_collections = True
         self.engine.reply.clear()
-        table.blocking = blocking and self.workspace.in_flight == NO_ENTRIES
+        self.may_restart = may_restart or self.workspace.in_flight != NO_ENTRIES
+        table.blocking = blocking and not self.may_restart
         try:
             self.fill_entry()
             return self.take_entry()
@@ -260,7 +263,7 @@ cdef class Executor:
             while not job.finished:
                 if not (job.position.index - first) % PREFETCH_BATCH:
                     self.engine.read_ahead(job.position, PREFETCH_BATCH, False)
-                self.workspace.table.may_restart = self.workspace.in_flight != NO_ENTRIES
+                self.workspace.table.may_restart = self.may_restart
                 if not self.engine.execute(&job.position):
                     blocked = job.position.index == first and self.block(job)
                     break

@@ -22,6 +22,7 @@ from fastkv._core.state.state_hash cimport HashPoints
 
 
 cdef enum:
+    SHORT_BATCH_BYTES = 2048        # to check a longer batch would cost more than a fiber
     READAHEAD_ENTRIES = 1024              # entries whose cold records are fetched together
     MAX_PAYLOAD_BYTES_PER_CALL = 1 << 20  # `apply` returns early after this much, so that results are delivered
 

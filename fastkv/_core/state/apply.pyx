@@ -33,7 +33,7 @@ from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.history cimport Cause, History
-from fastkv._core.state.effects cimport EffectsReader
+from fastkv._core.state.effects cimport EffectsReader, has_few_effects
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
@@ -246,6 +246,21 @@ cdef class Table(Keyspace):
         finally:
             self.blocking = True
         return stop
+
+    def may_pause(self, EntryBatch batch not None):
+        """Return whether an entry of a batch may be long, so that `apply` needs a fiber."""
+        cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(batch.data)
+        cdef Py_ssize_t _
+        if len(batch.data) > min(self.slice_work // 8, <Py_ssize_t>SHORT_BATCH_BYTES):
+            return True
+        for _ in range(batch.count):
+            if at[4] == Kind.ENTRY_EFFECTS:
+                if not has_few_effects(at + ENTRY_HEADER_BYTES, load_u32(at)):
+                    return True
+            elif at[4] != Kind.ENTRY_PUT and at[4] != Kind.ENTRY_DELETE:
+                return True
+            at += ENTRY_HEADER_BYTES + load_u32(at)
+        return False
 
     cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil:
         cdef const Operation* operation = operation_by_kind(entry[4])

@@ -64,3 +64,7 @@ cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1
 cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept
 cdef int write_footprint(WriteBuffer out, bytes data) except -1
+
+
+# Return whether an entry changes so few records that it need not pause between them.
+cdef bint has_few_effects(const uint8_t* body, Py_ssize_t nbytes) noexcept

@@ -37,6 +37,7 @@ from fastkv._core.state.patch cimport apply_patch
 
 cdef enum:
     PREFETCHED_BYTES = 1024         # ahead in the entry
+    FEW_EFFECTS = 4
     FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
 cdef bytes FOOTPRINT_KEY = b"\xff\xff?"
@@ -90,6 +91,17 @@ cdef inline bint open_effects(const uint8_t* body, Py_ssize_t nbytes, Cursor* ou
         return False
     cursor_init(out, at, out.at - at)
     return True
+
+
+cdef bint has_few_effects(const uint8_t* body, Py_ssize_t nbytes) noexcept:
+    cdef Cursor cursor
+    cdef Effect effect
+    cdef int count = 0
+    if not open_effects(body, nbytes, &cursor):
+        return False
+    while read_effect(&cursor, &effect):
+        count += effect.kind < EFFECT_EVENT
+    return count <= FEW_EFFECTS
 
 
 cdef inline bint follows(uint64_t revision, uint64_t expected) noexcept:

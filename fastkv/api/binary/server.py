@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 
 import orjson
 
@@ -21,6 +20,7 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
+from fastkv.api.binary.peer_frames import BatchTracing, PeerFrames
 from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, bind_addresses
@@ -44,14 +44,8 @@ from fastkv.wire.client import (
     decode_log_request,
     encode_hello_reply,
 )
-from fastkv.wire.peer import decode_publish
 
 log = logging.getLogger(__name__)
-
-_TRACE = int(Opcode.TRACE)
-_PUBLISH = int(Opcode.PUBLISH)
-_PEER_REQUEST = int(Opcode.PEER_REQUEST)
-_PEER_REPLY = int(Opcode.PEER_REPLY)
 
 HELLO_TIMEOUT_S = 5.0
 PEER_BATCH_BYTES = 32 << 20
@@ -62,13 +56,6 @@ TLS_REQUIRED_FRAME = encode_frame(
     Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
     b"this node requires TLS: pass the cluster's CA certificate as `tls` or --ca",
 )  # fmt: skip
-
-
-class BatchTracing(Protocol):
-    """The interface for tracing the batches that peers forward."""
-
-    def on_peer_frame(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
-        """Inspect a peer's frame before the node handles it. Raise ValueError for an invalid TRACE frame."""
 
 
 def _tls_required_error(received: bytes) -> bytes:
@@ -105,8 +92,6 @@ class BinaryServer:
         self._disk = disk
         self._restored = restored
         self._on_peer = on_peer
-        self._on_fatal = on_fatal
-        self._tracing = tracing
         self._encryption = encryption
         self._server: Listener | None = None
         self._hello_timers: dict[BinaryConnection, asyncio.TimerHandle] = {}
@@ -114,8 +99,8 @@ class BinaryServer:
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service.encoded, node.ingress.request_wake)
-        self.peer_bytes: defaultdict[str, int] = defaultdict(int)
-        """The size of the frames' bodies that each peer has sent."""
+        frames = PeerFrames(node, service, tracing, self._drop_peer, on_fatal)
+        self.peer_frame, self.peer_bytes = frames.handle, frames.received_bytes
         self.connections: set[BinaryConnection] = set()
 
     async def start(self, host: str, port: int) -> None:
@@ -408,28 +393,6 @@ class BinaryServer:
             self._backups.handle_request(connection, body, deliver)
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, str(error).encode())
-
-    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
-        """Handle a frame from a peer."""
-        self.peer_bytes[node_id] += len(body)
-        try:
-            if self._tracing is not None:
-                self._tracing.on_peer_frame(node_id, opcode, request_id, body)
-            if opcode == _PUBLISH:
-                self._service.receive_published(*decode_publish(body), after_index=request_id, sharded=code == 1)
-            elif opcode == _PEER_REQUEST:
-                self._service.peers.receive_request(node_id, code, request_id, body)
-            elif opcode == _PEER_REPLY:
-                self._service.peers.receive_reply(node_id, code, request_id, body)
-            elif opcode != _TRACE:      # TRACE frames are ignored while tracing is off
-                self._node.peer_frame(node_id, opcode, code, request_id, body)
-        except ValueError as error:
-            # A decoder rejected the frame, so nothing has changed. The peer reconnects and Raft resends what is
-            # missing.
-            log.error("closing the link from %s: %s", node_id, error)
-            self._drop_peer(node_id)
-        except Exception as error:
-            self._on_fatal(error)
 
     # -- helpers -----------------------------------------------------------------------------------------------------
 

@@ -23,7 +23,7 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, OUTAGE_MIN_VERSION, Kind
 from fastkv._core.log.entry import BatchBuilder
@@ -37,7 +37,7 @@ from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, LagRecord
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
-_MS = 1_000_000
+_MS: Final = 1_000_000
 LAG_MARGIN_MS = 100
 """Added to the recorded lag, so that the record covers the next few elections and is rarely rewritten.
 

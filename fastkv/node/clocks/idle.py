@@ -11,12 +11,15 @@ from fastkv.node.interfaces import NodeParameters
 from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher
+from fastkv.node.requests.batching import WriteBatcher
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 
 LOADED_PUMPS: Final = 2
 """A node is under load if it runs this many pumps within one tick, or applies entries: one pump can fill a tick."""
+SPARSE_BYTES: Final = 64 << 10
+"""Once the log has grown by this much, maintenance no longer waits for `sparse_ticks`."""
 
 
 class IdleTracker:
@@ -34,6 +37,7 @@ class IdleTracker:
         installer: SnapshotInstaller,
         eligibility: LeaderEligibility,
         commands: CommandPath,
+        batcher: WriteBatcher,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -45,8 +49,11 @@ class IdleTracker:
         self._installer = installer
         self._eligibility = eligibility
         self._commands = commands
-        self._state = (0, 0)
-        self._settled = False
+        self._batcher = batcher
+        # As of the last maintenance.
+        self._commit_index = self._stored_index = self._log_bytes = 0
+        self._had_commits = self._is_disk_short = False
+        self._needs_every_tick = True
         self._applied_index = raft.applied_index
         self.pumps = 0
         """The number of pumps since the last tick."""
@@ -62,16 +69,18 @@ class IdleTracker:
             return False
         return passed >= self.maintenance_ticks()
 
-    def maintenance_done(self, *, is_awaited: bool = False) -> None:
+    def maintenance_done(self, *, is_awaited: bool = False, is_disk_short: bool = False) -> None:
         """Record a maintenance run. If nothing changed since the previous run, the next one can wait.
 
         With `is_awaited`, other nodes wait for a change that only maintenance notices.
         """
-        checkpointer = self._machine.checkpointer
-        state = self._raft.commit_index, checkpointer.stored_index
-        version_current = self._raft.membership.version >= self._parameters.protocol_version   # or an update is pending
-        self._settled = state == self._state and version_current and not checkpointer.is_pending and not is_awaited
-        self._state = state
+        raft, checkpointer = self._raft, self._machine.checkpointer
+        is_storing = checkpointer.is_pending or checkpointer.stored_index != self._stored_index
+        is_upgrading = raft.membership.version < self._parameters.protocol_version
+        self._needs_every_tick = is_awaited or is_storing or is_upgrading
+        self._had_commits, self._is_disk_short = raft.commit_index != self._commit_index, is_disk_short
+        self._commit_index, self._stored_index = raft.commit_index, checkpointer.stored_index
+        self._log_bytes = raft.log.nbytes_in_memory
 
     @property
     def busy(self) -> bool:
@@ -80,15 +89,31 @@ class IdleTracker:
 
     def sleep_ticks(self) -> int:
         """Return how many ticks the node may sleep if nothing happens; 1 while it has work."""
-        return max(1, min(self.maintenance_ticks(), self._raft.skippable_ticks()))
+        skippable = self._raft.skippable_ticks()
+        return 1 if skippable <= 1 else min(self.maintenance_ticks(), skippable)
 
     def maintenance_ticks(self) -> int:
         """Return how many ticks may pass between maintenance runs."""
-        if not self._settled or self._machine.table.is_flushing:
+        if self._needs_every_tick or self._machine.table.is_flushing or self._machine.is_applying:
             return 1        # checkpoints, log compaction and the cache need every tick
-        if self._machine.is_applying:
+        if self._fetch.active or self._installer.busy or self._eligibility.draining:
             return 1
-        if self.busy or self._fetch.active or self._installer.busy or self._eligibility.draining:
-            return 1
+        ticks = self._parameters.idle_ticks
+        if self._had_commits or self._raft.commit_index != self._commit_index or self.busy:
+            if not self._is_sparse:
+                return 1
+            ticks = min(ticks, self._parameters.sparse_ticks)
         until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms
-        return max(1, int(min(self._parameters.idle_ticks, until_expiry, self._commands.ticks_until_timer())))
+        if until_expiry < ticks:
+            ticks = int(until_expiry)
+        return max(1, min(ticks, self._commands.ticks_until_timer()))
+
+    @property
+    def _is_sparse(self) -> bool:
+        """Whether the requests are small, and need maintenance only to time out."""
+        raft = self._raft
+        if raft.log.nbytes_in_memory - self._log_bytes > SPARSE_BYTES or raft.apply_paused or self._is_disk_short:
+            return False
+        if not raft.leader or not self._time.known or self._batcher.is_delaying:
+            return False
+        return not (self._writes.is_retrying or self._reads.is_retrying or self._commands.is_retrying)

@@ -46,7 +46,7 @@ class Gossip:
         self._hash_checker = hash_checker
         self._points = points
         self._report = report
-        self._sent_role_and_term: tuple[object, ...] = ()
+        self._sent_role_and_term: tuple[int, int] = (-1, -1)
         self._due = 0
         self._statuses: dict[str, PeerStatus] = {}
         self.report_watchers: dict[str, Callable[[], None]] = {}

@@ -36,6 +36,8 @@ MAX_REFUSALS: Final = 1 << 16
 """The refusals that are kept for each origin, to repeat one whose frame was lost."""
 SILENT_TIMEOUTS: Final = 3
 """An origin repeats each blocked command once per request timeout. After this many, it no longer waits for it."""
+SHORT_BATCH_BYTES: Final = 4096
+"""Requests up to this size are first tried without a fiber. One that turns out to be long starts again in one."""
 
 
 class _Origin:
@@ -104,12 +106,14 @@ class CommandLeader:
         """Unlogged outcomes after their read round, each with the last entry on which it was computed."""
         self._paused: Fiber | None = None
         self._origins: dict[int, _Origin] = {}
+        """For the batches that may be repeated: those of other nodes, and blocking commands."""
+        self.own_origin = 0
         self._term = 0
         """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
         self._stamps: set[int] = set()
         """The stamps of the new jobs, whose permissions may be outdated."""
         self._auth_version = self._ticket = self._now = self._ran_at = self._recheck_at = self._entry_index = 0
-        self._has_foreign_entries = False
+        self._has_foreign_entries = self._needs_fiber = False
         self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
         self.on_local_outcomes: Callable[[bytes], None] = lambda outcomes: None
 
@@ -149,7 +153,7 @@ class CommandLeader:
         term = self._raft.term if self._raft.role == LEADER else 0
         if term != self._term:
             self._cancel()
-            self._refuse_jobs(lambda job: True, Status.NOT_LEADER)
+            self._refuse_all(Status.NOT_LEADER)
             self._origins, self._term, self._ran_at, self._entry_index = {}, term, 0, 0
             self._executor = Executor(self._engine, self._parameters.command_slice_bytes)
             self._executor.skips_log = True
@@ -178,19 +182,23 @@ class CommandLeader:
             return
         job = Job(message.origin, message.batch_id, message.requests, message.skip, message.stamp)
         job.cancelled, job.heard_at = message.cancel, now
-        if self._ingress.refuse_writes:
-            self._refuse(job, self._ingress.refuse_writes)
-        elif self._executor.queued_bytes > self._parameters.waiting_limit_bytes:
-            self._refuse(job, Status.OVERLOADED)
-        else:
+        origin.jobs[message.batch_id] = job
+        if self.submit(job, now):
             for source in message.scripts:
                 self._engine.scripts.add(source)
-            if not self._executor.has_jobs:
-                self._ran_at = now
-            origin.jobs[message.batch_id] = job
-            self._executor.submit(job)
-            if message.stamp:
-                self._stamps.add(message.stamp)
+
+    def submit(self, job: Job, now: int) -> bool:
+        """Queue a job of this term, or refuse it and return False. This node's own batches start here."""
+        executor, status = self._executor, self._ingress.refuse_writes
+        if status or executor.queued_bytes > self._parameters.waiting_limit_bytes:
+            self._refuse(job, status or Status.OVERLOADED)
+            return False
+        if not executor.has_jobs:
+            self._ran_at = now
+        executor.submit(job)
+        if stamp := job.stamp:
+            self._stamps.add(stamp)
+        return True
 
     def _handle_duplicate(self, origin: _Origin, message: Execute, now: int) -> None:
         job, refusal = origin.jobs.get(message.batch_id), origin.refusals.get(message.batch_id)
@@ -208,14 +216,20 @@ class CommandLeader:
                 self._executor.unblock(job)
                 self._refuse(job, Unexecuted.CANCELLED)
 
+    def _refuse_all(self, status: int) -> None:
+        self._refuse_jobs(lambda job: True, status)
+
     def _refuse_jobs(self, predicate: Callable[[Job], bool], status: int) -> None:
         for job in self._executor.remove(predicate):
             self._refuse(job, status)
 
     def _refuse(self, job: Job, status: int, executed: int | None = None) -> None:
-        origin = self._origins[job.origin]
-        origin.jobs.pop(job.batch_id, None)
+        origin = self._origins.get(job.origin)
         refusal = (job.executed if executed is None else executed, int(status))
+        if origin is None:
+            self.on_local_refusal(job.batch_id, refusal[0], refusal[1])
+            return
+        origin.jobs.pop(job.batch_id, None)
         if origin.node_id != self._raft.node_id:
             if len(origin.refusals) >= MAX_REFUSALS:
                 origin.refusals = dict(list(origin.refusals.items())[MAX_REFUSALS // 2 :])
@@ -272,9 +286,11 @@ class CommandLeader:
     def _read_failed(self, term: int, outcomes: bytes, status: int) -> None:
         if term != self._term:
             return
-        for origin_id, batch_id, first, count, _ in split_outcomes(outcomes, self._origins):
-            job = self._origins[origin_id].jobs.get(batch_id)
-            if job is not None and (count or (job.is_blocked and job is not self._executor.running)):
+        for origin_id, batch_id, first, count, _ in split_outcomes(outcomes, (self.own_origin, *self._origins)):
+            job = self._origins[origin_id].jobs.get(batch_id) if origin_id in self._origins else None
+            if job is None and count and origin_id == self.own_origin:
+                self.on_local_refusal(batch_id, first, Status.NOT_LEADER)
+            elif job is not None and (count or (job.is_blocked and job is not self._executor.running)):
                 self._executor.unblock(job)
                 self._refuse(job, Status.NOT_LEADER, first)
 
@@ -313,12 +329,19 @@ class CommandLeader:
         return self._has_deletions or (self._has_garbage and not is_patient)
 
     def _execute(self, now: int) -> None:
-        self._check_permissions()
+        if self._stamps or self._table.auth.version != self._auth_version:
+            self._check_permissions()
         self._has_foreign_entries |= self._raft.log.last_index != self._entry_index
-        if self._sequencer.is_drained:
-            self._resume(Fiber(self._executor.run, self._time.now_ms), now)
-        else:
-            self._finish(self._executor.run(self._time.now_ms), now)
+        executor, is_drained = self._executor, self._sequencer.is_drained
+        if not is_drained or (not self._needs_fiber and 0 < executor.queued_bytes <= SHORT_BATCH_BYTES):
+            entry = executor.run(self._time.now_ms, True)
+            self._needs_fiber = executor.overlay.needs_drain
+            if entry is not None or executor.unlogged is not None or not (is_drained and self._needs_fiber):
+                self._finish(entry, now)
+                return
+            self._sequencer.prepare(executor.overlay)
+        self._needs_fiber = False
+        self._resume(Fiber(executor.run, self._time.now_ms), now)
 
     def _resume(self, fiber: Fiber, now: int) -> None:
         if self._table.run(fiber):
@@ -365,7 +388,8 @@ class CommandLeader:
 
     def peer_lost(self, node_id: str) -> None:
         """Refuse the jobs of a node that may have died, so that no element is popped for its clients."""
-        self._refuse_jobs(lambda job: self._origins[job.origin].node_id == node_id, Status.NOT_LEADER)
+        lost = {origin_id for origin_id, origin in self._origins.items() if origin.node_id == node_id}
+        self._refuse_jobs(lambda job: job.origin in lost, Status.NOT_LEADER)
 
     def peer_linked(self, node_id: str) -> None:
         """Repeat the refusals that a node may have missed."""
@@ -378,7 +402,7 @@ class CommandLeader:
         """Refuse the jobs that cannot run, and those that their node has abandoned. Statuses age by `node_now`."""
         self._now = now
         self._sequencer.tick(now)
-        if not self._origins:
+        if not self._term:
             return
         executor, parameters = self._executor, self._parameters
         if executor.queued_bytes:
@@ -417,5 +441,5 @@ class CommandLeader:
     def stop(self) -> None:
         """Refuse all jobs at shutdown."""
         self._cancel()
-        self._refuse_jobs(lambda job: True, Status.SHUTTING_DOWN)
+        self._refuse_all(Status.SHUTTING_DOWN)
         self._machine.is_pinned = False

@@ -16,11 +16,13 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable
 from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.marks import mark
 from fastkv._core.redis.command_ingress import CommandIngress
+from fastkv._core.redis.executor import Job
 from fastkv._core.redis.requests import CommandBatch, Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters, Transport
@@ -43,6 +45,7 @@ from fastkv.wire.commands import Execute, decode_refusal, encode_execute
 
 _MS: Final = 1_000_000
 _NEVER: Final = 1 << 62
+_STARTED: Final = attrgetter("started_ns")
 RETRY_MS: Final = 20
 SHORT_COMMAND_BYTES: Final = 6 << 10
 """The memory that every client may use for a blocked command: enough for about ten keys."""
@@ -79,6 +82,8 @@ class CommandPath:
         """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
         self._origin = self._last_id = self._now = self._nbytes = self._led_since = 0
         self._applied_term = machine.applied_term
+        self._is_delaying = False
+        """Whether the open batch waits for entries, so that further requests need not wake the node."""
         self._unsent: list[PendingBatch] = []
         self._active: dict[int, PendingBatch] = {}
         """The batches that have been sent, in the order of their IDs."""
@@ -97,16 +102,26 @@ class CommandPath:
         return bool(self._unsent or self._active) or self.ingress.has_writes or self._leader.busy
 
     @property
+    def is_retrying(self) -> bool:
+        """Whether any work waits for the next `tick`."""
+        return self._is_delaying or bool(self._unsent) or self._leader.busy
+
+    @property
+    def awaits_entries(self) -> bool:
+        """Whether a client may be waiting for something that an entry brings: a reply, a message or an invalidation."""
+        return self.has_batches or self._feed is not None or self.has_subscribers()
+
+    @property
     def pending(self) -> int:
         """The number of requests that wait for their replies, other than blocked ones."""
         batches = [*self._unsent, *self._active.values()]
         waiting = [each for each in batches if isinstance(each, BlockedCommand) and each.has_blocked]
-        return sum(len(each.batch) - each.answered for each in batches) - len(waiting)
+        return sum(each.count - each.answered for each in batches) - len(waiting)
 
     @property
     def has_batches(self) -> bool:
         """Whether any accepted request waits for its reply, even a blocked one."""
-        return bool(self._unsent or self._active or self._blocked)
+        return len(self._unsent) + len(self._active) + len(self._blocked) > 0
 
     @property
     def largest_sent_bytes(self) -> int:
@@ -170,7 +185,7 @@ class CommandPath:
 
     def _finish(self, pending: PendingBatch, status: int = 0) -> None:
         """Forget a batch whose waiters need nothing more from this class."""
-        pending.answered = len(pending.batch)
+        pending.answered = pending.count
         self._move(pending, DONE)
         self._nbytes -= pending.nbytes
         if isinstance(pending, BlockedCommand):
@@ -203,14 +218,17 @@ class CommandPath:
         leader = self._leader
         self._follow_log(now)
         # On the leader, the batch stays open until it can be executed.
-        if self.ingress.has_writes and not leader.must_wait(now):
+        has_open_batch = self.ingress.has_writes
+        if has_open_batch and not leader.must_wait(now):
             self._accept(self.ingress.take_writes())
+            has_open_batch = False
         if self._timers and self._timers[0][0] <= now:
             self._run_timers()
         if self._unsent:
             self._send_unsent()
-        leader.run(now, self.ingress.has_writes)
-        self.ingress.wakes = not self.ingress.has_writes
+        leader.run(now, has_open_batch)
+        if has_open_batch != self._is_delaying:
+            self._is_delaying, self.ingress.wakes = has_open_batch, not has_open_batch
 
     def _accept(self, batch: CommandBatch) -> None:
         self._queue(PendingBatch(batch, self._guard.stamp, self._clock()))
@@ -220,7 +238,7 @@ class CommandPath:
         status = self.ingress.ingress.refuse_writes
         if not status and 0 < pending.nbytes < self._nbytes and self._nbytes > self._parameters.waiting_limit_bytes:
             status = Status.OVERLOADED
-        if status or not len(pending.batch):        # its members may have timed out
+        if status or not pending.count:        # its members may have timed out
             self._fail(pending, status)
         else:
             self._unsent.append(pending)
@@ -229,7 +247,7 @@ class CommandPath:
         unsent, self._unsent = self._unsent, []
         now, parameters = self._now, self._parameters
         if len(unsent) > 1:     # a retried batch goes before the newer ones
-            unsent.sort(key=lambda pending: pending.started_ns)
+            unsent.sort(key=_STARTED)
         for pending in unsent:
             if not pending.deadline:
                 pending.deadline = now + parameters.request_timeout_ticks
@@ -278,10 +296,15 @@ class CommandPath:
             return False
         if self.ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
             return False
-        self._origin = self._origin or raft.rng.getrandbits(63) + 1
+        self._origin = self._leader.own_origin = self._origin or raft.rng.getrandbits(62) + 1
         self._last_id += 1
         pending.attempt = Attempt(self._last_id, raft.term, raft.leader, self._machine.revision)
         self._move(pending, SENT)
+        if raft.leader == raft.node_id and not isinstance(pending, BlockedCommand):
+            pending.attempt.repeat_at = _NEVER      # it cannot be lost, and is never cancelled
+            job = Job(self._origin, self._last_id, pending.data, pending.answered, pending.stamp)
+            self._leader.submit(job, self._now)
+            return True
         if self._send(pending, is_first=True):
             return True
         self._move(pending, UNSENT)
@@ -363,7 +386,7 @@ class CommandPath:
 
     def _attempts(self) -> list[PendingBatch]:
         """Return the batches that have been sent, oldest first."""
-        return sorted([*self._blocked.values(), *self._active.values()], key=lambda pending: pending.started_ns)
+        return sorted([*self._blocked.values(), *self._active.values()], key=_STARTED)
 
     def _find(self, batch_id: int) -> PendingBatch | None:
         pending = self._active.get(batch_id)
@@ -383,7 +406,7 @@ class CommandPath:
                 self._track(pending, first, count)
             pending.batch.deliver(payload, first, count)
             pending.answered += count
-            if pending.answered == len(pending.batch):
+            if pending.answered == pending.count:
                 self._finish(pending)
             elif pending.attempt.refusal is not None:
                 self._refused(batch_id, pending.attempt.refusal[0], pending.attempt.refusal[1])
@@ -434,7 +457,7 @@ class CommandPath:
 
     def _fail(self, pending: PendingBatch, status: int) -> None:
         if status != Unexecuted.CANCELLED:
-            self._writes.failed += len(pending.batch) - pending.answered
+            self._writes.failed += pending.count - pending.answered
         pending.batch.waiters.fail(status, pending.answered)
         self._finish(pending, status)
 

@@ -57,6 +57,7 @@ class PendingBatch:
 
     def __init__(self, batch: CommandBatch, stamp: int, started_ns: int) -> None:
         self.batch, self.data, self.stamp, self.started_ns = batch, batch.data, stamp, started_ns
+        self.count = len(batch)
         self.state = UNSENT
         self.attempt = NO_ATTEMPT
         """The latest one."""
@@ -68,9 +69,9 @@ class PendingBatch:
         """Change the state. Raises AssertionError if that is not allowed."""
         before = self.state
         if state is DONE:
-            is_allowed = before is not DONE and self.answered == len(self.batch)
+            is_allowed = before is not DONE and self.answered == self.count
         elif state is SENT:
-            is_allowed = before is UNSENT and self.answered < len(self.batch)
+            is_allowed = before is UNSENT and self.answered < self.count
         elif state is BLOCKED:
             is_allowed = before is SENT and isinstance(self, BlockedCommand)
         else:

@@ -8,12 +8,24 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
+from fastkv._core.log.entry import join_batches
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 from fastkv.raft_log_types import Segment
+
+MIN_JOINED: Final = 3
+
+
+def _joined(segments: list[Segment]) -> list[Segment]:
+    """Return a follower's backlog of single requests as one segment, which is cheaper to apply."""
+    first = segments[0]
+    if len(segments) < MIN_JOINED or any(each.config is not None or each.term != first.term for each in segments):
+        return segments
+    return [Segment(first.first_index, first.term, join_batches([each.batch for each in segments]))]
 
 
 class Applier:
@@ -42,7 +54,7 @@ class Applier:
 
     def enqueue(self, segments: list[Segment]) -> None:
         """Queue committed segments, and apply as many as possible."""
-        self.committed.extend(segments)
+        self.committed.extend(_joined(segments))
         self.apply_pending()
 
     @property
@@ -59,7 +71,7 @@ class Applier:
             if self._writes.apply(segment):
                 committed.popleft()
                 self._time.applied(segment.term)
-                if segment.batch.config is not None:
+                if segment.config is not None:
                     self._on_membership()
             if machine.table.auth.version != self._auth_version:
                 self._auth_version = machine.table.auth.version

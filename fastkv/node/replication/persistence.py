@@ -8,9 +8,7 @@ tick.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable
-
+from fastkv.node.replication.raft_io import RaftSender
 from fastkv.raft import LEADER, Message, Raft
 from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
@@ -25,13 +23,14 @@ class _HeldWrite:
 
 
 class Persistence:
-    """The log writes in flight. `send` receives the messages that are released."""
+    """The log writes in flight. `sender` receives the messages that are released."""
 
-    def __init__(self, raft: Raft, log: LogStore, send: Callable[[list[Message]], None]) -> None:
+    def __init__(self, raft: Raft, log: LogStore, sender: RaftSender) -> None:
         self._raft = raft
         self._log = log
-        self._send = send
-        self._held: deque[_HeldWrite] = deque()
+        self._sender = sender
+        self._notify_at = log.notify_at
+        self._held: list[_HeldWrite] = []
 
     def hold(self, ticket: int, messages: list[Message], segments: list[Segment], now: int) -> None:
         """Hold `messages` until the write with this `ticket`, which contains `segments`, is durable."""
@@ -44,16 +43,18 @@ class Persistence:
         if not held:
             return
         durable = self._log.durable_ticket
-        while held and held[0].ticket <= durable:
-            released = held.popleft()
+        self._held = [each for each in held if each.ticket > durable] if held[0].ticket <= durable else held
+        for released in held:
+            if released.ticket > durable:
+                break
             if released.index:
                 self._raft.persisted(released.index, released.term)
-            self._send(released.messages)
+            self._sender.send(released.messages)
 
     def request_notification(self) -> bool:
         """Request a signal from the log if something depends on a write. Return True if it is already durable."""
         ticket = self._awaited()
-        return bool(ticket) and not self._log.notify_at(ticket)
+        return bool(ticket) and not self._notify_at(ticket)
 
     def _awaited(self) -> int:
         """Return the ticket of the first write on which something depends, or 0."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from fastkv.node.cluster.members import Members
 from fastkv.node.interfaces import Transport
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
@@ -43,17 +45,19 @@ class RaftSender:
     """Passes Raft's messages to the transport."""
 
     def __init__(self, raft: Raft, transport: Transport, staleness: StalenessTracker) -> None:
-        self._raft, self._transport, self._staleness = raft, transport, staleness
+        self._raft, self._staleness, self._send = raft, staleness, transport.send
+        self.flush: Callable[[], None] = transport.flush
+        """The transport's, without a lookup by name."""
 
     def send(self, messages: list[Message]) -> None:
         """Queue messages for the next flush."""
         for message in messages:
-            self._transport.send(message.to, encode_message(message))
+            self._send(message.to, encode_message(message))
 
     def send_early(self) -> None:
         """Send the `send_now` messages without a pump. A heartbeat or its reply usually needs nothing more."""
-        if messages := self._raft.take_messages():
-            self.send(messages)
-            self._transport.flush()
+        if self._raft.next_ready.send_now:
+            self.send(self._raft.take_messages())
+            self.flush()
             if not self._raft.has_ready():
                 self._staleness.publish()

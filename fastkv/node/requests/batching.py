@@ -27,7 +27,7 @@ class WriteBatcher:
     def __init__(self, raft: Raft, ingress: Ingress, guard: AuthGuard) -> None:
         self._raft, self._ingress, self._guard = raft, ingress, guard
         self._awaited_index = self._until = self._commands_index = self._commands_until = 0
-        self._delaying = False
+        self.is_delaying = False
         self._target_bytes = min(TARGET_BATCH_BYTES, ingress.open_limit_bytes // 4)  # a delay must not cause rejections
 
     def proposed(self, count: int, now: int) -> None:
@@ -56,7 +56,7 @@ class WriteBatcher:
 
     def update_wakeup(self, now: int) -> bool:
         """Keep delayed writes from waking the node, after a pump or a tick. Return True if writes need a pump now."""
-        was_delaying, self._delaying = self._delaying, self.should_delay(now)
-        if self._delaying != was_delaying:
-            self._ingress.wake_from_bytes = self._target_bytes if self._delaying else 0
-        return not self._delaying and self._ingress.writes_bytes > 0
+        was_delaying, self.is_delaying = self.is_delaying, self.should_delay(now)
+        if self.is_delaying != was_delaying:
+            self._ingress.wake_from_bytes = self._target_bytes if self.is_delaying else 0
+        return not self.is_delaying and self._ingress.writes_bytes > 0

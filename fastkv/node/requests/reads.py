@@ -90,9 +90,14 @@ class ReadPath:
         """Whether any read is pending."""
         return self._request is not None or bool(self._confirmed) or bool(self._postponed)
 
+    @property
+    def is_retrying(self) -> bool:
+        """Whether a read waits for the next `expire`."""
+        return bool(self._postponed) or (self._request is not None and self._request.refused)
+
     def start(self, now: int) -> None:
         """Request a read index for the reads that the lease does not serve. One request is in flight at a time."""
-        if not self._ingress.reads_waiting or self._request is not None:
+        if self._request is not None or not self._ingress.reads_waiting:
             return
         parameters = self._parameters
         if not self._raft.has_leader_lease(self._clock()):
@@ -153,7 +158,7 @@ class ReadPath:
         waiting = []
         for confirmed in self._confirmed:
             index, batch, deadline, ticket = confirmed
-            if index > applied_index or ticket > fetches.done:
+            if index > applied_index or (ticket and ticket > fetches.done):
                 waiting.append(confirmed)
             elif (rest := self._serve(batch, deadline)) is not None:
                 waiting.append(rest)
@@ -192,16 +197,23 @@ class ReadPath:
         """Return the cluster time for a read, and whether the log can delete the keys that have expired by then."""
         return self._time.expiry_ms, self._time.known and not self._machine.checkpointer.over_limit
 
+    def has_lease(self) -> bool:
+        """Return whether the state is known to include every write that has been acknowledged by now."""
+        raft = self._raft
+        return raft.applied_index >= raft.commit_index and raft.has_leader_lease(self._clock())
+
     def serve_by_lease(self, now: int) -> None:
         """Serve lease reads without a round: those that request it, or all of them with `lease_reads`.
 
         The lease is checked after this pump has applied all committed entries, and the state does not change until the
         reads are served. A process pause in between is therefore harmless (thesis 6.4.1).
         """
-        raft, ingress = self._raft, self._ingress
+        ingress = self._ingress
         if not ingress.reads_waiting:
             return
-        if raft.has_leader_lease(self._clock()) and raft.applied_index >= raft.commit_index:
+        if not self.has_lease():
+            self.start(now)     # it may have expired during this pump
+        else:
             batch = ingress.take_reads() if self._parameters.lease_reads else ingress.take_lease_reads()
             if batch is not None:
                 rest = self._serve(batch, now + self._parameters.request_timeout_ticks)

@@ -29,12 +29,12 @@ class RecentReads:
     def send(self, now: int) -> None:
         """Send the latest reads, at most once per tick. A lost frame only makes eviction less accurate."""
         recency, raft = self._recency, self._raft
-        if not recency.is_used:
-            self._sampled_with = None
-            return
         if now == self._sent_at:
             return
         self._sent_at = now
+        if not recency.is_used:
+            self._sampled_with = None
+            return
         self._sample()
         recency.fit(self._table.user_key_count, self._parameters.recency_bytes)
         recency.reports = raft.role != LEADER

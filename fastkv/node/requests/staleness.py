@@ -26,7 +26,7 @@ class StalenessTracker:
         raft.now_ns = clock()
         self._pause_ns = int(raft.parameters.election_ticks * tick_ms * 1e6)
         self._backlog_ns = int(raft.parameters.heartbeat_ticks * tick_ms * 1e6)
-        self._contact_ns = -1
+        self._contact_ns = self._published_ms = self._published_ns = -1
         self._paused_ns = self._backlog_until_ns = 0
         """When the last pause began, and until when received messages may predate it."""
         self.publish()
@@ -42,7 +42,10 @@ class StalenessTracker:
 
     def publish(self) -> None:
         """Publish the age to the ingress, which serves stale reads itself."""
-        self._ingress.age_ms, self._ingress.age_measured_ns = self.age_ms(), self._raft.now_ns
+        age_ms, now_ns = self.age_ms(), self._raft.now_ns
+        if age_ms != self._published_ms or now_ns - self._published_ns >= 1_000_000:
+            self._ingress.age_ms = self._published_ms = age_ms
+            self._ingress.age_measured_ns = self._published_ns = now_ns
 
     def on_leader_message(self) -> None:
         """Record contact with the leader."""

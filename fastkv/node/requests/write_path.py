@@ -83,6 +83,11 @@ class WritePath:
         return self._proposals.entries(self._raft.applied_index) + self._forwards.entries + waiting
 
     @property
+    def is_retrying(self) -> bool:
+        """Whether a write waits for the next `expire`."""
+        return self._waiting_bytes > 0
+
+    @property
     def largest_sent_bytes(self) -> int:
         """The size of the largest forwarded batch that the leader has not answered."""
         return self._forwards.largest_bytes

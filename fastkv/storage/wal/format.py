@@ -46,7 +46,7 @@ MAX_VOTE_BYTES: Final = 0xFFFF
 
 _SEGMENT_HEADER: Final = struct.Struct("<8sIIQQQQQQ")
 _SEGMENT_CHECKED: Final = SEGMENT_HEADER_BYTES - 8
-_RECORD_HEADER: Final = struct.Struct("<IBBHQQIIQQQQQ")     # excludes the header's own checksum
+encode_record_header: Final = wal_record.encode_record_header
 _STATE: Final = struct.Struct("<QQQQH")
 _CHECKSUM: Final = struct.Struct("<Q")
 
@@ -146,40 +146,6 @@ class RecordHeader(NamedTuple):
     def last_index(self) -> int:
         """The log's last index once the record has been written."""
         return self.first_index + self.entry_count - 1
-
-
-def encode_record_header(
-    kind: int,
-    payload_bytes: int,
-    payload_checksum: int,
-    *,
-    position: int,
-    first_index: int,
-    entry_count: int,
-    term: int,
-    durable_position: int,
-    commit: int,
-    previous_chain: int,
-    salt: int,
-) -> tuple[bytes, int]:
-    """Return a record's encoded header, and the chain checksum for the next record."""
-    body = _RECORD_HEADER.pack(
-        payload_bytes,
-        kind,
-        0,
-        0,
-        position,
-        first_index,
-        entry_count,
-        0,
-        term,
-        durable_position,
-        commit,
-        payload_checksum,
-        previous_chain,
-    )
-    chain = xxh3_64_intdigest(body, salt)
-    return body + _CHECKSUM.pack(chain), chain
 
 
 def parse_record(data: Buffer, offset: int, position: int, salt: int) -> RecordHeader | None:

@@ -11,8 +11,9 @@ it stops at the extent's last index.
 from __future__ import annotations
 
 from bisect import bisect_right
+from typing import Final
 
-EXTENT_BYTES = 64 * 1024
+EXTENT_BYTES: Final = 64 * 1024
 
 
 class Extent:

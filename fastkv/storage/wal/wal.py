@@ -15,12 +15,12 @@ ready, and reading an entry whose write is still in flight.
 from __future__ import annotations
 
 import time
-from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import Final
 
-from xxhash import xxh3_64_intdigest
-
+from fastkv._core.log.entry import EntryBatch
+from fastkv._core.log.wal_record import RecordChain
 from fastkv._core.log.wal_writer import WalWriter
 from fastkv.errors import DamagedLog
 from fastkv.raft_log_types import HardState, Segment
@@ -34,12 +34,10 @@ from fastkv.storage.wal.format import (
     SEGMENT_HEADER_BYTES,
     STATE,
     encode_initial_segment,
-    encode_record_header,
     encode_segment_header,
     encode_state,
     log_identity,
     log_position,
-    padding_of,
     record_bytes,
 )
 from fastkv.storage.wal.index import LogIndex
@@ -53,7 +51,7 @@ RETRY_S = 1.0
 """The retry interval on a full disk."""
 CLOSE_POLL_S = 0.1
 """How often `close` checks whether the disk is full rather than slow."""
-RESERVE_BYTES = 64 * 1024
+RESERVE_BYTES: Final = 64 * 1024
 """Kept free in the last segment on a full disk, so that votes and terms can still be written."""
 GROWTH_FACTOR, GROWTH_S = 4, 20.0
 """Segments grow by this factor while each is filled within this time."""
@@ -111,11 +109,8 @@ class Wal:
         self._hard_state = found.hard_state
         self._index = found.index
         self._salt = found.salt
-        self._chain = found.chain
         self._offset = found.end & 0xFFFF_FFFF
-        self._durable_position = found.end
         self._ticket = 0
-        self._in_flight: deque[tuple[int, int]] = deque()       # ticket, position after its record
         self._sealed_ticket = self._polled_ticket = -1
         self._quiet_ticks = 0
         self._retry_at = 0.0
@@ -127,6 +122,8 @@ class Wal:
         self.first_retained_segment: Callable[[], int] = lambda: self._current.segment_id
         """Returns the oldest segment that `compact` must keep, for example for the archive."""
         self._writer = WalWriter()
+        self._records = RecordChain(self._writer, found.salt, found.chain, found.end)
+        self._kick, self._write_record = self._writer.kick, self._records.write     # saves lookups by name
         self._preparer = SegmentPreparer(directory, self._segment_bytes, recycle_bytes, self._writer)
         if found.spare is not None:
             self._preparer.adopt(self._current.segment_id + 1, found.spare)
@@ -185,13 +182,13 @@ class Wal:
         Raises ValueError if the entries leave a gap or decrease the term, and OSError after a write or sync has failed.
         """
         if hard_state is not None:
-            changed = (hard_state.term, hard_state.vote) != (self._hard_state.term, self._hard_state.vote)
+            changed = hard_state.term != self._hard_state.term or hard_state.vote != self._hard_state.vote
             self._hard_state = hard_state
             if changed:
                 self._write_state()
         for segment in segments:
             self._write_entries(segment)
-        self._writer.kick()
+        self._kick()
         return self._ticket
 
     def _write_state(self) -> None:
@@ -200,20 +197,20 @@ class Wal:
         if record_bytes(len(payload)) > self._current.capacity - self._offset:
             self._roll(0)     # every segment starts with a state record
         else:
-            self._write(STATE, payload, xxh3_64_intdigest(payload), index.last_index + 1, 0, self._hard_state.term)
+            self._write(STATE, payload, record_bytes(len(payload)), index.last_index + 1, self._hard_state.term)
 
     def _write_entries(self, segment: Segment) -> None:
-        batch, first = segment.batch, segment.first_index
-        nbytes = record_bytes(batch.nbytes)
-        if batch.nbytes > MAX_PAYLOAD_BYTES:
+        batch, first, count = segment.batch, segment.first_index, segment.last_index + 1 - segment.first_index
+        nbytes = record_bytes(segment.nbytes)
+        if segment.nbytes > MAX_PAYLOAD_BYTES:
             raise ValueError(f"a run of entries must have at most {MAX_PAYLOAD_BYTES} bytes, got {batch.nbytes}")
         self._index.truncate(first - 1)
         # A segment never has entries at or below its base index, so any number of the oldest segments can be removed.
         if nbytes > self._current.capacity - self._offset or first <= self._current.base_index:
             self._roll(nbytes)
         start = self._offset
-        self._index.add(first, batch.count, segment.term, self._current.segment_id, start, start + nbytes)
-        self._write(ENTRIES, batch.data, batch.checksum, first, batch.count, segment.term)
+        self._index.add(first, count, segment.term, self._current.segment_id, start, start + nbytes)
+        self._write(ENTRIES, batch, nbytes, first, segment.term)
 
     def restart(self, index: int, term: int) -> int:
         """Replace the log with a snapshot that ends at entry `index` of `term`; see `LogStore.restart`.
@@ -226,7 +223,7 @@ class Wal:
             self._hard_state = HardState(term, "", index)
         self._index = LogIndex(index, term)
         self._roll(0, RESTART)
-        self._writer.kick()
+        self._kick()
         return self._ticket
 
     def _roll(self, free_bytes: int, kind: int = STATE) -> None:
@@ -242,11 +239,11 @@ class Wal:
         self._prepare_deferred = file.sparse        # pending writes get free space before the next segment does
         if not file.sparse:
             self._preparer.prepare(segment_id + 1)
-        header = encode_segment_header(segment_id, self._chain, self._identity, self._salt, file.capacity)
+        header = encode_segment_header(segment_id, self._records.chain, self._identity, self._salt, file.capacity)
         file.base_index, file.base_term, file.first_ticket = end_index, end_term, self._ticket + 1
         self._segments.append(file)
         self._current, self._offset = file, SEGMENT_HEADER_BYTES
-        self._write(kind, payload, xxh3_64_intdigest(payload), end_index + 1, 0, self._hard_state.term, before=header)
+        self._write(kind, payload, record_bytes(len(payload)), end_index + 1, self._hard_state.term, before=header)
 
     def _resize_segments(self, nbytes: int) -> None:
         """Set the size of later segments, within the limits."""
@@ -256,46 +253,14 @@ class Wal:
         self._segment_bytes = self._preparer.segment_bytes = max(nbytes, self._min_segment_bytes)
 
     def _write(
-        self,
-        kind: int,
-        payload: bytes,
-        checksum: int,
-        first_index: int,
-        entry_count: int,
-        term: int,
-        *,
-        before: bytes = b"",
+        self, kind: int, payload: EntryBatch | bytes, nbytes: int, first_index: int, term: int, before: bytes = b""
     ) -> None:
-        """Queue one record at the end of the log, preceded by the bytes `before`."""
-        file, offset = self._current, self._offset
-        header, self._chain = encode_record_header(
-            kind,
-            len(payload),
-            checksum,
-            position=log_position(file.segment_id, offset),
-            first_index=first_index,
-            entry_count=entry_count,
-            term=term,
-            durable_position=self._known_durable(),
-            commit=self._hard_state.commit,
-            previous_chain=self._chain,
-            salt=self._salt,
-        )
-        nbytes = record_bytes(len(payload))
+        """Queue a record of `nbytes` at the end of the log, preceded by the bytes `before`."""
+        position, commit = log_position(self._current.segment_id, self._offset), self._hard_state.commit
+        self._write_record(self._current.fd, position, kind, payload, first_index, term, commit, before)
         self._ticket += 1
-        self._writer.submit(
-            file.fd, offset - len(before), before + header, payload, padding_of(len(payload)), self._ticket, entry_count
-        )
-        self._offset = offset + nbytes
+        self._offset += nbytes
         self.written_bytes += nbytes
-        self._in_flight.append((self._ticket, log_position(file.segment_id, self._offset)))
-
-    def _known_durable(self) -> int:
-        """Return the position before which everything is durable."""
-        durable, in_flight = self._writer.durable_ticket, self._in_flight
-        while in_flight and in_flight[0][0] <= durable:
-            self._durable_position = in_flight.popleft()[1]
-        return self._durable_position
 
     def _seal(self) -> None:
         """Write a record that marks all earlier records as durable.
@@ -306,7 +271,7 @@ class Wal:
         payload = encode_state(self._hard_state, self._index.last_index, self._index.last_term)
         if record_bytes(len(payload)) <= self._current.capacity - self._offset:
             self._write_state()
-            self._writer.kick()
+            self._kick()
             self._sealed_ticket = self._ticket
 
     # -- durability ----------------------------------------------------------------------------------------------------
@@ -319,7 +284,7 @@ class Wal:
     @property
     def durable_position(self) -> int:
         """The end of the durable part of the log, as a `wal.format.log_position`."""
-        return self._known_durable()
+        return self._records.durable_position()
 
     @property
     def first_segment(self) -> int:
@@ -366,7 +331,7 @@ class Wal:
         if self._is_minimizing and self._preparer.ready_bytes == self._min_segment_bytes and not self._writer.full:
             self._rolled_at -= GROWTH_S
             self._roll(0)
-            self._writer.kick()
+            self._kick()
         if self._prepare_deferred and self._writer.durable_ticket == self._ticket:
             self._prepare_deferred = False
             self._preparer.prepare(self._current.segment_id + 1)
@@ -467,7 +432,7 @@ class Wal:
     def _runs(self, first: int, last: int) -> Iterator[Segment]:
         while first <= last:
             extent = self._index.find(first)
-            if log_position(extent.segment_id, extent.end) > self._known_durable():
+            if log_position(extent.segment_id, extent.end) > self._records.durable_position():
                 self._writer.wait(self._ticket)
             file = self._segments[extent.segment_id - self._segments[0].segment_id]
             stop = min(last, extent.last_index)

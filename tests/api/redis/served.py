@@ -8,7 +8,6 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing, contextmanager
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 from argon2 import PasswordHasher
@@ -71,12 +70,12 @@ class Served:
     @contextmanager
     def _iterations_through(self, wrapper: Callable[[Callable[[], None]], object]) -> Iterator[None]:
         scheduler, loop = self.node.runtime._scheduler, self.node.loop
-        scheduler._loop = SimpleNamespace(time=loop.time, call_soon=partial(loop.call_soon, wrapper))
+        scheduler._call_soon = partial(loop.call_soon, wrapper)
         try:
             self.node.call(lambda: None)    # after any iteration that is scheduled already
             yield
         finally:
-            self.node.call(lambda: setattr(scheduler, "_loop", loop))
+            self.node.call(lambda: setattr(scheduler, "_call_soon", loop.call_soon))
             self.node.call(lambda: None)
 
     @contextmanager

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
+from fastkv._core.codes import FRAME_HEADER_BYTES
 from fastkv._core.log.append_entries import encode_append, fill, parse_append
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.raft_log_types import Segment
@@ -35,7 +36,7 @@ def as_reference(parsed: tuple[int, int, int, int, int, int, list[tuple[int, Ent
 def test_body_encoding_matches_the_reference(append: reference.Append) -> None:
     term, prev_index, prev_term, commit, low_water, context, payloads = append
     batches = [(batch_term, EntryBatch(data, count)) for batch_term, count, data in payloads]
-    body = encode_append(term, prev_index, prev_term, commit, low_water, context, batches)
+    body = encode_append(term, prev_index, prev_term, commit, low_water, context, batches)[FRAME_HEADER_BYTES:]
     assert body == reference.encode_append(append)
     assert as_reference(parse_append(body)) == append
 
@@ -101,7 +102,7 @@ def test_hostile_body_is_refused(body: bytes) -> None:
 
 
 def test_received_checksum_belongs_to_the_batch() -> None:
-    body = encode_append(1, 0, 0, 0, 0, 0, [(1, EntryBatch(PAYLOAD, 1))])
+    body = encode_append(1, 0, 0, 0, 0, 0, [(1, EntryBatch(PAYLOAD, 1))])[FRAME_HEADER_BYTES:]
     ((_, batch),) = parse_append(body)[-1]
     assert batch.checksum == struct.unpack_from("<Q", body, reference.HEADER.size + 16)[0]
 

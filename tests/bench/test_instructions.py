@@ -1,0 +1,29 @@
+"""A request costs no more instructions than recorded. Unlike a time, that hardly depends on the machine's load."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from bench.cluster import instructions
+from fastkv import compiled
+
+pytestmark = [pytest.mark.e2e, pytest.mark.integration]
+
+TOLERANCE = 1.1
+
+
+@pytest.mark.timeout(1500)
+def test_no_count_has_grown(tmp_path):
+    recorded = json.loads(instructions.RECORDED.read_text()).get(instructions.python_build())
+    if recorded is None:
+        pytest.skip(f"no counts for Python {instructions.python_build()}: run bench.cluster.instructions --record")
+    assert compiled.IN_USE
+    grown = {
+        f"{load}, {role}": f"{count:,} instead of {recorded[load][role]:,}"
+        for load, counts in instructions.measure(instructions.LOADS, tmp_path)
+        for role, count in counts.items()
+        if not recorded[load][role] / 2 < count <= TOLERANCE * recorded[load][role]
+    }
+    assert not grown, "if this is intended, run: python -m bench.cluster.instructions --record"
