@@ -32,6 +32,7 @@ def become_leader(raft: Raft) -> None:
         leader_lease_ns=raft.parameters.leader_lease_ns,
     )
     raft.role, raft.leader, raft.leader_state = LEADER, raft.node_id, state
+    _list_voting_peers(raft, state)
     if raft.first_membership is not None:       # the voters stay the same, so it needs no earlier commit (4.1)
         conf_change.append_membership(raft, state, raft.first_membership)
         return
@@ -140,6 +141,7 @@ def members_changed(raft: Raft, state: LeaderState) -> None:
     state.progress = {
         peer: state.progress.get(peer) or Progress(raft.log.last_index, raft.ticks) for peer in raft.peers
     }
+    _list_voting_peers(raft, state)
     if state.transfer is not None and state.transfer.to not in raft.membership.voters:
         state.transfer = None
     if raft.membership.outgoing:
@@ -373,10 +375,16 @@ def maybe_commit(raft: Raft, state: LeaderState) -> None:
 
 def quorum_match_index(raft: Raft, state: LeaderState, own_index: int) -> int:
     """Return the last index that is on a majority of disks, assuming that the leader has `own_index`."""
-    membership, progress, own_id = raft.membership, state.progress, raft.node_id
-    if not membership.outgoing:     # fast path: this runs for every follower reply
-        indexes = [own_index if voter == own_id else progress[voter].match for voter in membership.voters]
+    if state.voting_peers is not None:
+        indexes = [progress.match for progress in state.voting_peers]
+        indexes.append(own_index)
         return quorum.majority_value(indexes)
-    matches = {peer: known.match for peer, known in progress.items()}
-    matches[own_id] = own_index
-    return quorum.reached(membership.voters, matches, membership.outgoing)
+    matches = {peer: progress.match for peer, progress in state.progress.items()}
+    matches[raft.node_id] = own_index
+    return quorum.reached(raft.membership.voters, matches, raft.membership.outgoing)
+
+
+def _list_voting_peers(raft: Raft, state: LeaderState) -> None:
+    voters = raft.membership.voters
+    is_usual = raft.node_id in voters and not raft.membership.outgoing
+    state.voting_peers = [state.progress[voter] for voter in voters if voter != raft.node_id] if is_usual else None

@@ -65,6 +65,7 @@ class LeaderState:
         "since_quorum_check",
         "transfer",
         "uncommitted",
+        "voting_peers",
     )
 
     def __init__(
@@ -73,6 +74,8 @@ class LeaderState:
         self.first_index = first_index
         """The index of this leader's first entry. All entries from here on are of its term."""
         self.progress = {peer: Progress(first_index, ticks) for peer in peers}
+        self.voting_peers: list[Progress] | None = None
+        """The other voters, if this leader is one of a single set of voters. They decide nearly every commit."""
         self.uncommitted = Uncommitted()
         self.replicate_due = False
         """Whether the next Ready must check for entries to send to followers."""

@@ -81,8 +81,7 @@ class MemoryIncoming:
 
     @property
     def offset(self) -> int:
-        assert self._disk.part is not None
-        return len(self._disk.part[1])
+        return len(self._disk.part[1]) if self._disk.part else 0       # a later process may have installed it
 
     def write(self, data: bytes | memoryview) -> None:
         assert self._disk.part is not None

@@ -189,6 +189,8 @@ class Replay:
         self._waiting.pop(attempt, None)
 
     def _note_overtaken(self, attempt: Attempt, request: RedisRequest) -> None:
+        if any(self.model.lists[key] for key in request.awaited if key != self.model.popped[0]):
+            return      # that key may have woken it, and it then pops from its first key, as in Redis 7.4
         for other, waiting in list(self._waiting.items()):
             if other == attempt:
                 break

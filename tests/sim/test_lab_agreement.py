@@ -147,12 +147,13 @@ def append_in_vain(lab: Lab, pair: list[Machine], voter: Machine) -> None:
     lab.wait(lambda: bool(elected()), "a leader of two", step_us=STEP_US)
     [leader] = elected()
     lab.split(pair)
+    last_index = leader.process.raft.log.last_index + IN_VAIN
     for _ in range(IN_VAIN):
         lab.put(leader)
 
     def both_have_them() -> bool:
         held = [machine.disk.durable for machine in pair]
-        return all(log.last_term == leader.term for log in held) and held[0].last_index == held[1].last_index
+        return all(log.last_term == leader.term and log.last_index >= last_index for log in held)
 
     lab.wait(both_have_them, "the other one's copy", elections=1)
 

@@ -59,5 +59,5 @@ class RaftSender:
         if self._raft.next_ready.send_now:
             self.send(self._raft.take_messages())
             self.flush()
-            if not self._raft.has_ready():
+            if not self._staleness.is_published and not self._raft.has_ready():
                 self._staleness.publish()

@@ -40,12 +40,16 @@ class StalenessTracker:
                 self._paused_ns = before_ns
             self._backlog_until_ns = now_ns + self._backlog_ns
 
+    @property
+    def is_published(self) -> bool:
+        """Whether `publish` would change nothing that matters."""
+        return self._raft.now_ns - self._published_ns < 1_000_000 and self.age_ms() == self._published_ms
+
     def publish(self) -> None:
         """Publish the age to the ingress, which serves stale reads itself."""
-        age_ms, now_ns = self.age_ms(), self._raft.now_ns
-        if age_ms != self._published_ms or now_ns - self._published_ns >= 1_000_000:
-            self._ingress.age_ms = self._published_ms = age_ms
-            self._ingress.age_measured_ns = self._published_ns = now_ns
+        if not self.is_published:
+            self._ingress.age_ms = self._published_ms = self.age_ms()
+            self._ingress.age_measured_ns = self._published_ns = self._raft.now_ns
 
     def on_leader_message(self) -> None:
         """Record contact with the leader."""
