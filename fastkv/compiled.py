@@ -26,7 +26,7 @@ _BY_DIRECTORY = {
     "staleness watches write_path",
     "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
     "progress quorum raft read_index ready thrifty unstable",
-    "server": "peer_link scheduler stall_monitor ticker",
+    "server": "client_memory peer_link scheduler stall_monitor ticker",
     "service": "key_value request_metrics results",
     "storage/wal": "format index wal",
     "wire": "commands peer requests",

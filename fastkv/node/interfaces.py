@@ -143,7 +143,7 @@ class ClockReading(NamedTuple):
     """A lower bound on each peer's monotonic clock."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class PeerStatus:
     """The latest status that a peer reported."""
 

@@ -514,7 +514,7 @@ class Node:
         """Process the requests and Raft work accumulated since the last pump. A large backlog takes several pumps."""
         pending, applied_index = self._pending | self.commands.ingress.begin_iteration(), self.machine.applied_index
         self._pending = self._unapplied_bytes = 0
-        self.idle.pumps += 1
+        self.idle.note_pump()
         self._staleness.read_clock()
         self._persistence.release()
         self._start_requests(pending | (_BACKGROUND if self.raft.apply_paused else 0))

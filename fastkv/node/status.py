@@ -32,7 +32,7 @@ from fastkv.raft import LEADER, Membership, Raft
 from fastkv.storage.interfaces import LogStore
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)        # a frozen one would take three times as long to build
 class NodeStatus:
     """A node's view of itself and its peers. Indexes refer to the Raft log."""
 

@@ -158,8 +158,10 @@ class Runtime:
         self._client_memory = ClientMemory(
             parts.memory, lambda: self._clients.trim_and_measure(), config.limits.request_timeout_ms / 1000
         )
+        self._stall_monitor = StallMonitor(self._loop, probe_interval_ms(config.raft), self._on_probe)
         self._scheduler = Scheduler(
-            self.log, self.archive, tick_s(config), on_tick=self._on_tick,
+            self.log, self.archive, tick_s(config), client_memory=self._client_memory,
+            stall_monitor=self._stall_monitor,
             on_leadership=self._on_leadership_change, on_alarm=self._on_alarm_change, on_fatal=self._abort,
         )  # fmt: skip
         self.links = PeerLinks(
@@ -177,7 +179,6 @@ class Runtime:
             encryption=encryption,
             busy_interval_ms=probe_interval_ms(config.raft),
         )
-        self._stall_monitor = StallMonitor(self._loop, probe_interval_ms(config.raft), self._on_probe)
         transport: Transport = self.links
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
@@ -424,14 +425,11 @@ class Runtime:
         self.service.peers.on_link_changed(peer)
         self.redis.failover.check_soon()
 
-    def _on_tick(self) -> None:
-        self._client_memory.check()
-        self._stall_monitor.probe_early()
-
-    def _on_probe(self) -> None:
+    def _on_probe(self, late_s: float) -> None:
         self.links.reset_busy_timers()
-        self.service.diagnostics.latency.add(latency.STALL, self._stall_monitor.late_s)
-        self.service.diagnostics.latency.add(latency.LOG_SYNC, self.log.stalled_ns() / 1e9)
+        if (monitor := self.service.diagnostics.latency).threshold_ms:
+            monitor.add(latency.STALL, late_s)
+            monitor.add(latency.LOG_SYNC, self.log.stalled_ns() / 1e9)
 
     def _on_checkpoint(self, seconds: float) -> None:
         self._checkpoint_seconds.observe(seconds)

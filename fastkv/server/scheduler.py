@@ -9,7 +9,9 @@ from typing import Final
 from fastkv.node import Node
 from fastkv.raft import Leadership
 from fastkv.server.builder import TICKS_PER_HEARTBEAT
+from fastkv.server.client_memory import ClientMemory
 from fastkv.server.cpu_pressure import CpuPressure
+from fastkv.server.stall_monitor import StallMonitor
 from fastkv.server.ticker import Ticker
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.wal.wal import Wal
@@ -33,14 +35,15 @@ class Scheduler:
         archive: LogArchive | None,
         tick_s: float,
         *,
-        on_tick: Callable[[], None],
+        client_memory: ClientMemory,
+        stall_monitor: StallMonitor,
         on_leadership: Callable[[], None],
         on_alarm: Callable[[], None],
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._call_soon, self._iteration = self._loop.call_soon, self._run_iteration
-        self._log, self._archive, self._on_tick = log, archive, on_tick
+        self._log, self._archive, self._client_memory, self._stall_monitor = log, archive, client_memory, stall_monitor
         self._on_leadership, self._on_alarm, self._on_fatal = on_leadership, on_alarm, on_fatal
         self.ticker = Ticker(
             self._loop, tick_s, self._tick, max_catch_up=TICKS_PER_HEARTBEAT, idle_ticks=self._idle_ticks
@@ -121,7 +124,8 @@ class Scheduler:
         try:
             self.node.tick(passed)
             self.offer_to_archive()
-            self._on_tick()
+            self._client_memory.check()
+            self._stall_monitor.probe_early()
         except Exception as error:
             self._on_fatal(error)
 

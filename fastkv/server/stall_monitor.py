@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from fastkv.config.settings import RaftSettings
 from fastkv.server.ticker import Loop, Timer
 from fastkv.service.request_metrics import Distribution
 
 STALL_BOUNDS_S = (0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
-MIN_STALL_S = 0.01
+MIN_STALL_S: Final = 0.01
 """A timer that is less late than this is ordinary jitter."""
 MAX_INTERVAL_MS = 100
-SLACK = 0.15
+SLACK: Final = 0.15
 """The fraction of its interval by which a probe may be early or late, to share a wake-up with a heartbeat."""
 
 
@@ -22,12 +23,12 @@ def probe_interval_ms(raft: RaftSettings) -> int:
 
 
 class StallMonitor:
-    """Calls `on_running` about every `interval_ms`. `late_s` is how late the last call was, and `stalls` has all."""
+    """Calls `on_running` about every `interval_ms`, with the seconds by which it is late. `stalls` counts those."""
 
-    def __init__(self, loop: Loop, interval_ms: int, on_running: Callable[[], None]) -> None:
+    def __init__(self, loop: Loop, interval_ms: int, on_running: Callable[[float], None]) -> None:
         self.stalls = Distribution(STALL_BOUNDS_S)
         self._loop, self._interval_s, self._on_running = loop, interval_ms / 1000, on_running
-        self._due = self.late_s = 0.0
+        self._due = 0.0
         self._timer: Timer | None = None
 
     def start(self) -> None:
@@ -49,8 +50,8 @@ class StallMonitor:
             self._timer = None
 
     def _on_timer(self) -> None:
-        late_s = self.late_s = max(0.0, self._loop.time() - self._due)
+        late_s = max(0.0, self._loop.time() - self._due)
         if late_s >= MIN_STALL_S:
             self.stalls.observe(late_s)
         self.start()
-        self._on_running()
+        self._on_running(late_s)

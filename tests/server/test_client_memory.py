@@ -6,8 +6,12 @@ import mmap
 from contextlib import closing
 from types import SimpleNamespace
 
+import pytest
+
 from fastkv.config.memory_budget import MIB, MemoryBudget
 from fastkv.server import client_memory
+
+pytestmark = pytest.mark.interpreted
 
 
 def test_growing_memory_ends_the_pause_after_a_slow_sweep(monkeypatch):

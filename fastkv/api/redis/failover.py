@@ -19,7 +19,7 @@ from fastkv.api.redis.session import ClientRegistry, Session
 
 log = logging.getLogger(__name__)
 
-CHECK_INTERVAL_S = 0.25
+CHECK_INTERVAL_S = 0.5
 UNSETTLED_INTERVAL_S = 0.05
 HAND_OVER_S = 1.0
 MIN_GRACE_S = 3.0
@@ -114,7 +114,7 @@ class FailoverMonitor:
         old, self._announced = self._announced or new, new
         if old.master and new.master and old.master.node_id != new.master.node_id:
             log.info("the master for Redis clients changed from %s to %s", old.master.node_id, new.master.node_id)
-        for on_sentinel_port in (False, True):
+        for on_sentinel_port in (False, True) if self._sessions else ():
             for channel, text in events_between(self._config, old, new, on_sentinel_port=on_sentinel_port):
                 for session in [each for each in self._sessions if each.info.on_sentinel_port == on_sentinel_port]:
                     _deliver(session, channel, text.encode())

@@ -57,6 +57,12 @@ class IdleTracker:
         self._applied_index = raft.applied_index
         self.pumps = 0
         """The number of pumps since the last tick."""
+        self._interval = 0
+        """The latest `maintenance_ticks`, or 0 if a pump or the maintenance may have changed that."""
+
+    def note_pump(self) -> None:
+        """Record a pump."""
+        self.pumps, self._interval = self.pumps + 1, 0
 
     def is_maintenance_due(self, passed: int) -> bool:
         """Return whether to run maintenance in this tick, `passed` ticks after the previous run.
@@ -67,7 +73,8 @@ class IdleTracker:
         self.pumps, self._applied_index = 0, self._raft.applied_index
         if is_loaded and passed < self._parameters.loaded_ticks and not self._machine.table.is_flushing:
             return False
-        return passed >= self.maintenance_ticks()
+        self._interval = self._interval or self.maintenance_ticks()
+        return passed >= self._interval
 
     def maintenance_done(self, *, is_awaited: bool = False, is_disk_short: bool = False) -> None:
         """Record a maintenance run. If nothing changed since the previous run, the next one can wait.
@@ -80,7 +87,7 @@ class IdleTracker:
         self._needs_every_tick = is_awaited or is_storing or is_upgrading
         self._had_commits, self._is_disk_short = raft.commit_index != self._commit_index, is_disk_short
         self._commit_index, self._stored_index = raft.commit_index, checkpointer.stored_index
-        self._log_bytes = raft.log.nbytes_in_memory
+        self._log_bytes, self._interval = raft.log.nbytes_in_memory, 0
 
     @property
     def busy(self) -> bool:
@@ -90,7 +97,10 @@ class IdleTracker:
     def sleep_ticks(self) -> int:
         """Return how many ticks the node may sleep if nothing happens; 1 while it has work."""
         skippable = self._raft.skippable_ticks()
-        return 1 if skippable <= 1 else min(self.maintenance_ticks(), skippable)
+        if skippable <= 1:
+            return 1
+        self._interval = self.maintenance_ticks()
+        return min(self._interval, skippable)
 
     def maintenance_ticks(self) -> int:
         """Return how many ticks may pass between maintenance runs."""
@@ -102,7 +112,8 @@ class IdleTracker:
         if self._had_commits or self._raft.commit_index != self._commit_index or self.busy:
             if not self._is_sparse:
                 return 1
-            ticks = min(ticks, self._parameters.sparse_ticks)
+            if self._raft.leader_state is not None or self.busy:
+                ticks = min(ticks, self._parameters.sparse_ticks)
         until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms
         if until_expiry < ticks:
             ticks = int(until_expiry)

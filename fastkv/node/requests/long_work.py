@@ -145,8 +145,9 @@ class LongWork:
         if self._working_peers:
             self._working_peers = {peer for peer in self._working_peers if self._gossip.status_of(peer, now)}
             self._time.extend_grace(MAX_GRACE_MS)
-        self.delays_requests = self.is_own or self._raft.leader in self._working_peers
-        self._ingress.separates_keep_alives = self.delays_requests or self._machine.is_pinned
+        if self.delays_requests or self.is_own or self._working_peers:      # otherwise `update` has set it
+            self.delays_requests = self.is_own or self._raft.leader in self._working_peers
+            self._ingress.separates_keep_alives = self.delays_requests or self._machine.is_pinned
         now_ns = self._clock() if self.delays_requests or len(self._machine.long_reads) else 0
         self.delayed_ns += now_ns - self._delayed_at_ns if now_ns and self._delayed_at_ns else 0
         self._delayed_at_ns = now_ns
