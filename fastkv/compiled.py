@@ -19,7 +19,7 @@ _BY_DIRECTORY = {
     "kv": "change_history checkpointer long_reads scanner state_machine",
     "node": "interfaces node",
     "node/clocks": "cluster_time idle outages",
-    "node/cluster": "eligibility gossip hash_check",
+    "node/cluster": "eligibility gossip hash_check members",
     "node/redis": "command_leader command_path pending_batch",
     "node/replication": "applier disk_budget persistence raft_io snapshot_install",
     "node/requests": "admission auth_guard batching long_work pending_writes reads recent_reads sequencer "

@@ -67,6 +67,7 @@ _send_directly: Final = send_directly       # mypyc looks up other globals by na
 _OPCODE_AT: Final = 4
 _RAFT: Final = int(Opcode.RAFT)
 _PEER_STATUS: Final = int(Opcode.PEER_STATUS)
+_URGENT_BITS: Final = sum(1 << kind for kind in URGENT)
 _KIND_AT: Final = len(_PING)
 """The offset of the message kind in a RAFT frame: the first byte after the header."""
 
@@ -74,7 +75,7 @@ _KIND_AT: Final = len(_PING)
 def is_urgent(frame: bytes) -> bool:
     """Return whether a frame may overtake other frames and must not queue behind them."""
     opcode = frame[_OPCODE_AT]
-    return frame[_KIND_AT] in URGENT if opcode == _RAFT else opcode == _PEER_STATUS
+    return _URGENT_BITS >> frame[_KIND_AT] & 1 == 1 if opcode == _RAFT else opcode == _PEER_STATUS
 
 
 class PeerLink(asyncio.Protocol):

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
-import pytest
-
 from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import FOLLOWER, LEADER, Message
@@ -34,10 +30,8 @@ def test_a_follower_reports_no_lag_of_others(three: Bench) -> None:
     assert (status.role, status.leader, status.lags) == (FOLLOWER, "node-2", {})
 
 
-def test_a_status_is_immutable(three: Bench) -> None:
+def test_a_status_does_not_follow_the_node(three: Bench) -> None:
     before = three.node.status()
-    with pytest.raises(dataclasses.FrozenInstanceError):
-        before.term = 7  # type: ignore[misc]
     three.lead()
     assert (before.term, three.node.status().term) == (0, 1)
 

@@ -62,7 +62,7 @@ def test_writes_that_became_durable_meanwhile_are_not_awaited(three: Bench) -> N
         three.log.complete(ticket)
         return ask(ticket)
 
-    three.log.notify_at = too_late  # type: ignore[method-assign]
+    three.node._persistence._notify_at = too_late
     wakes = three.wakes
     three.receive(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
     assert three.wakes > wakes

@@ -271,7 +271,7 @@ def test_a_follower_announces_a_large_entry_before_it_applies_it(three):
         for to, frame in three.wire.take(Opcode.PEER_STATUS):
             announced.append((to, orjson.loads(frame[3])["long_work"], three.node.applied_index))
 
-    three.wire.flush = flush
+    three.node._sender.flush = flush
     three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, entry.take())]))
     assert three.node.applied_index == 1
     assert ("node-2", True, 0) in announced
