@@ -313,7 +313,7 @@ class Node:
         if self._checkpoint_due or self._installer.busy:
             self._wake()
         elif self._needs_pump():
-            self._pump_now()
+            self._continue_raft(True)
 
     def disk_measured(self) -> None:
         """Act on a new measurement of the disk without waiting for the next maintenance, if the disk is filling."""
@@ -384,7 +384,14 @@ class Node:
         self._sender.send_early()
         self._unapplied_bytes = 0
         if self._needs_pump():
-            (self._pump_now if is_alone else self._pump_soon)()
+            self._continue_raft(is_alone)
+
+    def _continue_raft(self, is_alone: bool) -> None:
+        """Pump immediately, unless reading the other sockets first would make the next batch larger."""
+        if is_alone and not self.batcher.has_many_writers:
+            self._pump_now()
+        else:
+            self._pump_soon()
 
     def _handle_other_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
         if opcode == Opcode.FORWARD:

@@ -83,8 +83,8 @@ class Process:
             self.state.close()
             self.node.stop()
             self.loop.close()
-        self.node.ingress.refuse_reads = 0
-        self.node.commands.ingress.open_reads()     # replaces the last batch, which has waiters too
+        self.node.ingress.take_reads()
+        self.node.commands.ingress.begin_iteration()        # drops the last batches, which have waiters too
 
     def while_alive(self, callback: Callable[..., None]) -> Callable[..., None]:
         """Return a callback that does nothing once the process has ended."""

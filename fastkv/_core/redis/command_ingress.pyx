@@ -124,6 +124,8 @@ cdef class CommandIngress:
             pending |= PENDING_READS
         if self.writes.waiters.count or self.writes.members:
             pending |= PENDING_COMMANDS
+        if not pending & PENDING_READS:     # the last batches would keep their connections alive
+            self.reads = self.lease_reads = self.read_round = self.lease_round = None
         ingress.reset_wake()
         self.read_limit = ingress.table.work + ingress.table.slice_work // READ_SHARE
         return pending

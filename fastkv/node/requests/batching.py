@@ -35,6 +35,11 @@ class WriteBatcher:
         if count > SMALL_BATCH_WRITES:
             self._awaited_index, self._until = self._raft.log.last_index, now + MAX_DELAY_TICKS
 
+    @property
+    def has_many_writers(self) -> bool:
+        """Whether a batch of several writes is in flight, so that more of them are probably waiting to be read."""
+        return self._raft.applied_index < max(self._awaited_index, self._commands_index)
+
     def should_delay(self, now: int) -> bool:
         """Return whether to leave the writes in the ingress. Never true while an auth change may be pending."""
         raft = self._raft
