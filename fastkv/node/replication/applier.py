@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fastkv._core.log.entry import join_batches
+from fastkv._core.state.apply import Table
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.requests.write_path import WritePath
@@ -20,10 +21,13 @@ from fastkv.raft_log_types import Segment
 MIN_JOINED: Final = 3
 
 
-def _joined(segments: list[Segment]) -> list[Segment]:
-    """Return a follower's backlog of single requests as one segment, which is cheaper to apply."""
+def _joined(segments: list[Segment], table: Table) -> list[Segment]:
+    """Return a follower's backlog of single requests as one segment, which is cheaper to apply.
+
+    No entry may pause in it: the replies of earlier ones would be out before the applied index includes them.
+    """
     first = segments[0]
-    if len(segments) < MIN_JOINED or any(each.config is not None or each.term != first.term for each in segments):
+    if len(segments) < MIN_JOINED or any(each.term != first.term or table.may_pause(each.batch) for each in segments):
         return segments
     return [Segment(first.first_index, first.term, join_batches([each.batch for each in segments]))]
 
@@ -54,7 +58,7 @@ class Applier:
 
     def enqueue(self, segments: list[Segment]) -> None:
         """Queue committed segments, and apply as many as possible."""
-        self.committed.extend(_joined(segments))
+        self.committed.extend(_joined(segments, self._machine.table))
         self.apply_pending()
 
     @property
