@@ -6,7 +6,8 @@
 
 One connection sends one request at a time. The third node is paused, so the same follower completes each quorum.
 Callgrind slows a node down about fifty times, which would inflate the share of its periodic work. So the timers are not
-counted, the ticks are long, and the lowest of four rounds counts. The counts cover all threads, but not the kernel.
+counted, and the ticks are long. A tick still causes messages, so the lowest of several rounds counts; on a busy
+machine, no round is short enough to avoid them. The counts cover all threads, but not the kernel.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ SETTINGS = {
     "storage": {"lmdb_map_bytes": 1 << 30, "checkpoint_age_s": 3600},     # Valgrind's address space is small
 }
 VALUE = "v" * 100
-REQUESTS, WARM_UP_REQUESTS = 250, 100
+ROUNDS, REQUESTS, WARM_UP_REQUESTS = 10, 250, 100
 CALLGRIND = [
     "valgrind", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=uv__run_timers", "--collect-atstart=yes",
 ]  # fmt: skip
@@ -91,9 +92,13 @@ def python_build() -> str:
 
 
 def measure(
-    loads: Iterable[str], parent: Path, checkout: Path = CHECKOUT, profiles: Path | None = None
+    loads: Iterable[str],
+    parent: Path,
+    checkout: Path = CHECKOUT,
+    profiles: Path | None = None,
+    is_low_enough: Callable[[str, str, int], bool] = lambda load, role, count: False,
 ) -> Iterator[tuple[str, dict[str, int]]]:
-    """Yield each load's name, and its instructions per request by role."""
+    """Yield each load's name, and its instructions per request by role. `is_low_enough` can end the rounds."""
     with temporary_servers("instructions", parent) as servers:
         nodes = Nodes(servers.directory, servers, settings=SETTINGS, checkout=checkout.resolve(), etcd=True)
         leader, follower, third = nodes
@@ -111,8 +116,13 @@ def measure(
                 api, request = LOADS[name]
                 with api(leader, timeout_s=START_S) as client:
                     _repeat(request, client, WARM_UP_REQUESTS)
-                    rounds = [count(name, partial(_repeat, request, client, REQUESTS)) for _ in range(4)]
-                yield name, {role: min(each[role] for each in rounds) // REQUESTS for role in counted}
+                    lowest = dict.fromkeys(counted, sys.maxsize)
+                    for _ in range(ROUNDS):
+                        totals = count(name, partial(_repeat, request, client, REQUESTS))
+                        lowest = {role: min(lowest[role], totals[role] // REQUESTS) for role in counted}
+                        if all(is_low_enough(name, role, lowest[role]) for role in counted):
+                            break
+                yield name, lowest
         nodes.close()
 
 

@@ -1,4 +1,4 @@
-"""A request costs no more instructions than recorded. Unlike a time, that hardly depends on the machine's load."""
+"""A request costs no more instructions than recorded."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from bench.cluster import instructions
 from fastkv import compiled
 
-pytestmark = [pytest.mark.e2e, pytest.mark.integration]
+pytestmark = [pytest.mark.e2e, pytest.mark.alone]
 
 TOLERANCE = 1.1
 
@@ -20,10 +20,14 @@ def test_no_count_has_grown(tmp_path):
     if recorded is None:
         pytest.skip(f"no counts for Python {instructions.python_build()}: run bench.cluster.instructions --record")
     assert compiled.IN_USE
+
+    def is_low_enough(load, role, count):
+        return count <= TOLERANCE * recorded[load][role]
+
     grown = {
         f"{load}, {role}": f"{count:,} instead of {recorded[load][role]:,}"
-        for load, counts in instructions.measure(instructions.LOADS, tmp_path)
+        for load, counts in instructions.measure(instructions.LOADS, tmp_path, is_low_enough=is_low_enough)
         for role, count in counts.items()
-        if not recorded[load][role] / 2 < count <= TOLERANCE * recorded[load][role]
+        if not is_low_enough(load, role, count) or count < recorded[load][role] / 2     # or it has counted nothing
     }
     assert not grown, "if this is intended, run: python -m bench.cluster.instructions --record"
