@@ -55,11 +55,12 @@ def test_only_the_reads_of_redis_clients_skip_the_round(cluster):
         assert needs_rounds(lambda: native.get("k"))
 
 
-def test_an_expired_key_is_not_returned(cluster):
+def test_a_key_that_has_expired_for_a_read_has_expired_for_the_next_write(cluster):
     with redis_client(cluster.leader()) as client:
-        client.set("short", "v", px=50)
-        eventually(lambda: client.pttl("short") == -2, every_s=0)
-        assert client.get("short") is None
+        for _ in range(20):     # the read races with the entry that deletes the key
+            client.set("short", "v", px=20)
+            eventually(lambda: client.get("short") is None, every_s=0)
+            assert client.set("short", "w", nx=True, get=True) is None
 
 
 def test_a_leader_that_was_paused_does_not_trust_its_lease(cluster):

@@ -16,6 +16,8 @@ from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, TRANSFERRED, VOTE, VOTE_REPLY
 from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import encode_message
+from tests.kv.lmdb_machine import delete_range
+from tests.kv.machine import put
 from tests.node.conftest import Bench
 
 
@@ -68,6 +70,17 @@ def test_a_follower_persists_without_a_pump_and_applies_at_the_heartbeat():
     assert (bench.node.commit_index, bench.node.applied_index) == (4, 0)
     assert deliver(bench, Message(HEARTBEAT, "node-2", "node-1", 1, index=5, commit=5))
     assert (bench.node.applied_index, bench.machine.key_count) == (5, 5)
+
+
+@pytest.mark.parametrize(("last", "steps"), [(put(b"k", b"v"), [3]), (delete_range(b"a", b"z"), [1, 2, 3])])
+def test_a_backlog_is_applied_in_one_step_unless_an_entry_can_pause(last, steps):
+    bench, builder, applied = new_follower(), BatchBuilder(), []
+    bench.machine.on_applied = lambda segment, first, index: applied.append(index)
+    deliver(bench, append(1, commit=0))
+    deliver(bench, append(2, commit=0))
+    builder.append(*last)
+    bench.receive(Message(APPEND, "node-2", "node-1", 1, 2, 1, 3, segments=[Segment(3, 1, builder.take())]))
+    assert applied == steps
 
 
 def test_the_unapplied_entries_are_bounded():
