@@ -314,9 +314,9 @@ class RaftSettings:
         True,
         Rule(
             bool,
-            "Whether, under load, a follower that the majority does not need receives its entries in batches, five "
-            "times per heartbeat interval, or once if the CPUs are contended. This saves CPU and disk syncs. If "
-            "another node stalls, requests wait for up to two fifths of that interval.",
+            "Whether a follower that the majority does not need receives its entries in batches, five "
+            "times per heartbeat interval, or once if writes are sparse or the CPUs are contended. This saves CPU and "
+            "disk syncs. If another node stalls, requests wait for up to two fifths of that interval.",
         ),
     )
 

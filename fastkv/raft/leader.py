@@ -57,11 +57,7 @@ def tick(raft: Raft, state: LeaderState) -> None:
     leader_transfer.tick(raft, state)
     if raft.leader_state is not state:
         return
-    may_extend = state.deferred.may_extend(raft.ticks, raft.commit_index, raft.log.last_index)
-    if may_extend and raft.is_contended and state.since_heartbeat + 1 < parameters.heartbeat_ticks:
-        _resume_rounds(raft, state)
-    else:
-        resume_deferred(raft, state)
+    _tick_deferred(raft, state)
     state.since_quorum_check += 1
     if state.since_quorum_check >= parameters.election_ticks:
         state.since_quorum_check = 0
@@ -74,18 +70,37 @@ def tick(raft: Raft, state: LeaderState) -> None:
     state.since_heartbeat += 1
     if state.since_heartbeat >= parameters.heartbeat_ticks:
         state.since_heartbeat = 0
-        for progress in state.progress.values():
-            progress.check_due = True
+        for peer, progress in state.progress.items():
+            progress.check_due = peer not in state.deferred.entries     # its batch has only just been sent
         send_heartbeats(raft, state)
+
+
+def _tick_deferred(raft: Raft, state: LeaderState) -> None:
+    """End the deferrals or extend them. An extended one gets a batch per heartbeat, and ends after a quorum check."""
+    deferred, heartbeat_ticks, last_index = state.deferred, raft.parameters.heartbeat_ticks, raft.log.last_index
+    may_extend = deferred.may_extend(raft.ticks, raft.commit_index, last_index, raft.is_contended)
+    is_heartbeat = state.since_heartbeat + 1 >= heartbeat_ticks
+    if not may_extend or (is_heartbeat and state.since_quorum_check < heartbeat_ticks):
+        resume_deferred(raft, state)
+        return
+    _resume_rounds(raft, state)
+    if is_heartbeat:
+        for peer in raft.peers:
+            if peer in deferred.entries:
+                deferred.entries.remove(peer)
+                send_entries(raft, state, peer)
+                if state.progress[peer].next > last_index:      # otherwise it has to catch up
+                    deferred.entries.add(peer)
 
 
 def skippable_ticks(raft: Raft, state: LeaderState) -> int:
     """Return how many ticks may be processed in one step: those until the next heartbeat, if there are peers."""
     if state.transfer is not None or (state.deferred.rounds and state.reads.in_flight):
         return 1
+    until_heartbeat = raft.parameters.heartbeat_ticks - state.since_heartbeat if raft.peers else UNLIMITED_TICKS
     if state.deferred.entries and state.deferred.withholds_entries(raft.log.last_index, state.progress):
-        return 1
-    return raft.parameters.heartbeat_ticks - state.since_heartbeat if raft.peers else UNLIMITED_TICKS
+        return state.deferred.skippable_ticks(raft.ticks, raft.commit_index, raft.log.last_index, until_heartbeat)
+    return until_heartbeat
 
 
 def resume_deferred(raft: Raft, state: LeaderState) -> None:

@@ -62,6 +62,38 @@ def test_under_contention_a_follower_whose_clients_have_read_is_deferred_only_fo
     assert commit_with_b(busy) == [("c", 7, 7)]
 
 
+@pytest.fixture
+def sparse():
+    """Leader a has committed entry 2 with b, alone in its tick."""
+    member = leader(heartbeat_ticks=8)
+    member.tick()
+    member.tick()
+    assert commit_with_b(member)
+    return member
+
+
+def test_between_sparse_commits_the_leader_sleeps_until_the_heartbeat(sparse):
+    assert commit_with_b(sparse) == []
+    assert sparse.raft.skippable_ticks() == 4
+    assert [appends(sparse.tick()) for _ in range(4)] == [[], [], [], [("c", 3, 3)]]
+
+
+def test_sparse_commits_let_the_followers_race_once_per_election_timeout():
+    member, races, batches = leader(heartbeat_ticks=5, election_ticks=20), [], []
+    for tick in range(1, 31):
+        if len(appends(member.propose("x"))) == 2:
+            races.append(tick)
+        member.acknowledge("b", member.raft.log.last_index)
+        if appends(member.tick()):
+            batches.append(tick)
+    assert (races[-2:], batches) == ([6, 26], [5, 10, 15, 20, 25, 30])
+
+
+def test_the_leader_does_not_sleep_through_the_stall_of_a_sparse_commit(sparse):
+    sparse.propose("x")
+    assert [(sparse.raft.skippable_ticks(), appends(sparse.tick())) for _ in range(2)] == [(2, []), (1, [("c", 3, 3)])]
+
+
 def test_a_deferred_follower_replaces_one_that_stalls(busy):
     busy.propose("x")
     busy.tick()
@@ -89,7 +121,7 @@ def test_a_follower_is_not_deferred_while_its_clients_read(busy):
 
 
 def test_a_follower_that_is_catching_up_is_not_deferred():
-    member = leader(max_inflight_bytes=1, max_append_entries=1)
+    member = leader(max_inflight_bytes=1, max_append_entries=1, heartbeat_ticks=1)
     for index in (2, 3, 4):
         member.tick()
         member.propose("x")
