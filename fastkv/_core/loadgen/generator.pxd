@@ -85,6 +85,7 @@ cdef class _Generator:
     cdef void receive(self, Link* link) noexcept nogil
     cdef void parse(self, Link* link, const uint8_t* at, const uint8_t* end, uint64_t now_ns) noexcept nogil
     cdef void handle_response(self, Link* link, uint64_t now_ns) noexcept nogil
+    cdef uint64_t first_missing_key(self) noexcept nogil
     cdef void record_latency(self, uint8_t kind, uint64_t took_ns) noexcept nogil
     cdef int poll(self) except -1 nogil
     cdef int begin(self) except -1 nogil

@@ -32,7 +32,7 @@ from fastkv._core.loadgen.histogram cimport Histogram
 from fastkv._core.loadgen.openssl cimport has_pending, link_recv, link_send
 from fastkv._core.loadgen.schedule cimport SlotRef, Schedule
 from fastkv._core.loadgen.workload cimport (
-    OP_GET, OP_INSERT, OP_MODIFY, OP_PUT, OP_SCAN, OP_TRANSACT, NextOp, Workload,
+    LATEST, OP_GET, OP_INSERT, OP_MODIFY, OP_PUT, OP_SCAN, OP_TRANSACT, NextOp, Workload,
 )
 
 from fastkv._core import codes
@@ -298,10 +298,25 @@ cdef class _Generator:
         if link.head[5] & <uint8_t>FrameFlag.FORWARDED:
             self.forwarded = self.forwarded + 1
         request.started_ns = 0
+        if request.kind == OP_INSERT and self.workload.distribution == LATEST:
+            self.workload.visible = self.first_missing_key()
         self.completed = self.completed + 1
         self.in_flight = self.in_flight - 1
         self.ended_ns = now_ns
         self.free_slot(link, <uint32_t>slot, now_ns)
+
+    cdef uint64_t first_missing_key(self) noexcept nogil:
+        """Return the number of the oldest insert in flight, or else of the next one. They complete in any order."""
+        cdef uint64_t number = self.workload.keys + self.workload.inserted
+        cdef Slot* request
+        cdef uint32_t slot
+        cdef int i
+        for i in range(self.link_count):
+            for slot in range(self.links[i].depth):
+                request = &self.links[i].slots[slot]
+                if request.started_ns and request.kind == OP_INSERT:
+                    number = min(number, request.number)
+        return number
 
     cdef void record_latency(self, uint8_t kind, uint64_t took_ns) noexcept nogil:
         if kind == OP_GET:
@@ -310,7 +325,6 @@ cdef class _Generator:
             self.puts.add(took_ns)
         elif kind == OP_INSERT:
             self.inserts.add(took_ns)
-            self.workload.insert_completed()
         elif kind == OP_SCAN:
             self.scans.add(took_ns)
         elif kind == OP_TRANSACT:

@@ -29,7 +29,7 @@ cdef class Workload:
     cdef int distribution
     cdef uint64_t keys                      # number of keys that exist at the start
     cdef uint64_t inserted                  # number of inserts issued
-    cdef uint64_t visible                   # `keys` plus the completed inserts
+    cdef uint64_t visible                   # with LATEST, the keys below this number may be read
     cdef uint32_t key_bytes
     cdef uint32_t value_bytes
     cdef bytes value
@@ -48,7 +48,6 @@ cdef class Workload:
     cdef uint64_t rank(self) noexcept nogil
     cdef void grow(self, uint64_t keys) noexcept nogil
     cdef void next_op(self, NextOp* op) noexcept nogil
-    cdef void insert_completed(self) noexcept nogil
     cdef void write_key(self, uint8_t* at, uint64_t number) noexcept nogil
     cdef size_t write_get(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil
     cdef size_t write_put(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil

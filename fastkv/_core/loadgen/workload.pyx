@@ -121,10 +121,6 @@ cdef class Workload:
                 self.grow(self.visible)
             op.number = self.visible - 1 - self.rank()
 
-    cdef void insert_completed(self) noexcept nogil:
-        """Make one more inserted key available to reads."""
-        self.visible = self.visible + 1
-
     # -- encoding ------------------------------------------------------------------------------------------------------
 
     cdef size_t frame_limit_bytes(self) noexcept nogil:
@@ -221,7 +217,7 @@ cdef class Workload:
         else:
             nbytes = self.write_put(&view[0], op.number, op.number)
         if op.kind == OP_INSERT:
-            self.insert_completed()
+            self.visible = op.number + 1
         return KINDS[op.kind], op.number, bytes(buf[:nbytes])
 
 
