@@ -465,7 +465,10 @@ def _() -> AbstractContextManager[Any]:
     return _overlooking({Kind.ENTRY_PUT, Kind.ENTRY_DELETE, Kind.ENTRY_TXN})
 
 
-@bug("redis-overlooks-leases", "commands use a key whose lease an entry in flight ends", **SHARING)
+@bug(
+    "redis-overlooks-leases", "commands use a key whose lease an entry in flight ends",
+    **SHARING | {"lease_revokers": 4},
+)  # fmt: skip
 def _() -> AbstractContextManager[Any]:
     return _overlooking({Kind.ENTRY_LEASE, Kind.ENTRY_TIME})
 

@@ -174,6 +174,7 @@ class Plan:
     shared_share: float = 0
     """The share of Redis requests on the workers' keys."""
     watching_share: float = 0.3
+    lease_revokers: int = 0
     command_slice_bytes: int = 4 << 20
     patience: int = 1
     """A factor for the time that a request may take, and that it may wait for a leader."""

@@ -256,3 +256,17 @@ class LeaseHolder(Worker):
             self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.KEEP_ALIVE, self._leases[-1]))
         else:
             self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=500))
+
+
+class LeaseRevoker(Worker):
+    """Grants a lease, attaches a key that Redis clients also use, and revokes the lease."""
+
+    def _next(self) -> None:
+        if self.stopped:
+            return
+        if not self._leases:
+            self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=500))
+        elif self.done[-1].opcode == Opcode.LEASE:
+            self._write(Opcode.PUT, self._rng.choice(KEYS[:4]), self._value(), self._leases[-1])
+        else:
+            self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.REVOKE, self._leases.pop()))

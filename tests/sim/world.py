@@ -42,7 +42,7 @@ from tests.sim.redis_checks import check_blocked_clients, check_nothing_left, ch
 from tests.sim.redis_clients import Batches, RedisClient
 from tests.sim.replay_checks import check_replay, check_time
 from tests.sim.watchers import Watcher
-from tests.sim.workers import LeaseHolder, Worker
+from tests.sim.workers import LeaseHolder, LeaseRevoker, Worker
 from tests.storage.postgres.engines import Engine
 
 __all__ = ["Violation", "World"]
@@ -143,6 +143,8 @@ class World:
         if Feature.KEEP_ALIVES in self.plan.features:
             slow = replace(self.plan, think_us=100 * MS)        # or all would be waiting when a long request begins
             self.workers += [LeaseHolder(slow.workers + n, self.events, slow, self.endpoints) for n in range(12)]
+        for _ in range(self.plan.lease_revokers):
+            self.workers.append(LeaseRevoker(len(self.workers), self.events, self.plan, self.endpoints))
         if Feature.POP_RECOVERY in self.plan.features:
             self.kept_pops = KeptPops(self)
             self.redis_clients = [*self.kept_pops.clients]
