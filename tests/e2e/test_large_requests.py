@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import socket
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from functools import cache
 from itertools import cycle, islice
 
 import grpc
@@ -13,7 +15,7 @@ import pytest
 from fastkv.errors import NotDone
 from tests.api.etcd.client import etcd_client
 from tests.e2e.capacity import MIB
-from tests.framework.apis import APIS, Binary, Etcd, Http, Redis
+from tests.framework.apis import APIS, Binary, Etcd, Gateway, Http, Redis
 from tests.framework.cluster import paused, running_cluster
 from tests.framework.security import running_secure_cluster
 
@@ -38,6 +40,21 @@ class Multiplexed(Etcd):
 
 class Gzip(Multiplexed):
     compression = grpc.Compression.Gzip
+
+
+class Encoded(Gateway):
+    """A client whose put is encoded once. Eighty encoders would hold the GIL until the senders count as stalled."""
+
+    def put(self, key, value):
+        super().put(key, b"")
+
+    def _encode(self, request):
+        return encoded_put(request.key)
+
+
+@cache
+def encoded_put(key):
+    return b'{"key": "%s", "value": "%s"}' % (b64encode(key), b64encode(VALUE))
 
 
 def put(api, node):
@@ -68,12 +85,13 @@ def check_within_budget(directory, request, apis, nodes=1, *, tls=False):
         put(Redis, cluster.leader())
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(request, islice(cycle(apis), CLIENTS), cycle(cluster)))
+        get(Redis, cluster.leader())
         assert max(map(peak_bytes, cluster)) < BUDGET_BYTES
         assert not any(node.metric("clients_evicted_total") for node in cluster)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("api", [*APIS, Multiplexed, Gzip])
+@pytest.mark.parametrize("api", [Binary, Http, Redis, Etcd, Multiplexed, Gzip, Encoded])
 def test_writes_on_one_api(tmp_path, api):
     check_within_budget(tmp_path, put, [api])
 

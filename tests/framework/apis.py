@@ -292,8 +292,11 @@ class Gateway(Etcd):
     def _open(self):
         self._connection = _http_connection(self, self.node.etcd_port)
 
+    def _encode(self, request):
+        return json.dumps(json_format.MessageToDict(request, preserving_proto_field_name=True)).encode()
+
     def _post(self, connection, method, request, token):
-        body = json_format.MessageToDict(request, preserving_proto_field_name=True)
+        body = self._encode(request)
         headers = {"Authorization": token} if token else {}
         with _exchange(connection, f"POST /v3/{METHODS[method].route}", body, headers) as response:
             for document in map(json.loads, response):
