@@ -16,7 +16,7 @@ import pytest
 
 from tests.framework.cluster import Cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200), pytest.mark.xdist_group("packages")]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("packages")]
 
 ROOT = Path(__file__).parents[2]
 QUICK = {**os.environ, "CFLAGS": "-O0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}

@@ -28,8 +28,9 @@ def sweep_some(directory: Path, counts: dict[str, int]) -> SweepResult:
 
 
 @pytest.mark.sample
-def test_a_single_node_keeps_acknowledged_writes_at_every_crash_point(tmp_path: Path) -> None:
-    assert sweep_some(tmp_path, {"single": 6, "restart": 4}).points == 10
+@pytest.mark.parametrize(("scenario", "points"), [("restart", 4), ("single", 6)])
+def test_a_single_node_keeps_acknowledged_writes_at_every_crash_point(tmp_path, scenario, points):
+    assert sweep_some(tmp_path, {scenario: points}).points == points
 
 
 def test_leader_and_follower_keep_acknowledged_writes_at_every_crash_point(tmp_path: Path) -> None:
