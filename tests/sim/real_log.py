@@ -12,7 +12,9 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from types import SimpleNamespace
 
+from fastkv._core.log.wal_record import RecordChain
 from fastkv.errors import DamagedLog
 from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
@@ -50,9 +52,8 @@ def _write(disk: MemoryDisk, whole: Path, torn: Path) -> tuple[Path, int, int]:
     wal, held = _open(whole), disk.durable
     if held.base_index:
         wal.restart(held.base_index, held.base_term)
-    wal.wait(wal.append(held.hard_state, held.segments))
-    begin, durable = wal._offset, wal._known_durable()
-    wal._known_durable = lambda: durable                        # type: ignore[method-assign]
+    _hide_syncs(wal, wal.append(held.hard_state, held.segments))
+    begin = wal._offset
     ticket, first = 0, wal._current
     for _, record in disk.in_flight:
         ticket = _append(wal, record)
@@ -62,6 +63,19 @@ def _write(disk: MemoryDisk, whole: Path, torn: Path) -> tuple[Path, int, int]:
     shutil.copytree(whole, torn, ignore=shutil.ignore_patterns("prepared*"))
     wal.close()
     return torn / last.path.name, begin if last is first else 0, end       # a restart begins a segment
+
+
+def _hide_syncs(wal: Wal, ticket: int) -> None:
+    """Wait for `ticket`, and make all later records claim that it is the last durable one."""
+    wal.wait(ticket)
+
+    def submit(*arguments):
+        *data, number, entry_count = arguments
+        wal._writer.submit(*data, ticket + number, entry_count)
+
+    writer = SimpleNamespace(durable_ticket=0, submit=submit)
+    wal._records = RecordChain(writer, wal._salt, wal._records.chain, wal.durable_position)
+    wal._write_record = wal._records.write
 
 
 def _append(wal: Wal, record: Record) -> int:
