@@ -33,6 +33,12 @@ class Violation(AssertionError):
         self.key = key
 
 
+def time_of(entry: Entry) -> int:
+    """Return the cluster time that an entry sets, or 0."""
+    start = {Kind.ENTRY_TIME: 0, Kind.ENTRY_EFFECTS: 8}.get(entry.kind)
+    return 0 if start is None else int.from_bytes(entry.body[start : start + 8], "little")
+
+
 class Oracle:
     """The one history that all nodes share."""
 
@@ -49,6 +55,8 @@ class Oracle:
         """The time at which a leader proposed each segment, by its first index and term."""
         self.executing_since: dict[str, int] = {}
         """The last time at which each node acted without paused Redis commands."""
+        self.resumed_at: dict[tuple[str, int], int] = {}
+        """When a node acted with paused commands, by its cluster time. The next commands may have begun then."""
         self.wall_clock_inits: list[int] = []
         """The times at which a leader initialized the cluster's time from wall clocks, because no node knew it."""
         self.without_deadlines: set[int] = set()
@@ -102,8 +110,10 @@ class Oracle:
         """Record when a segment was proposed, or its commands began. The first node to report it is its leader."""
         key = segment.first_index, segment.term
         if key not in self.proposed_at:
-            has_effects = segment.batch.count == 1 and next(iter(segment.batch.entries())).kind == Kind.ENTRY_EFFECTS
-            self.proposed_at[key] = self.executing_since.get(node, self._now()) if has_effects else self._now()
+            began = self._now()
+            if segment.batch.count == 1 and (entry := next(iter(segment.batch.entries()))).kind == Kind.ENTRY_EFFECTS:
+                began = max(self.executing_since.get(node, began), self.resumed_at.get((node, time_of(entry)), 0))
+            self.proposed_at[key] = began
 
     def on_commit(self, index: int, term: int) -> None:
         """Record that a node in `term` has commit index `index`."""

@@ -196,7 +196,8 @@ class Plan:
     @property
     def prompt(self) -> bool:
         """Whether all messages arrive without extra delay."""
-        return {name for name, _ in self.faults} <= PROMPT
+        cuts_links = "transfer from a leader that is cut off" in dict(self.changes)
+        return {name for name, _ in self.faults} <= PROMPT and not cuts_links
 
     @property
     def has_wrong_wall_clocks(self) -> bool:

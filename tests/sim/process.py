@@ -209,7 +209,9 @@ class Process:
         if self.paused:
             self._missed.append((action, arguments))
             return
-        if not self.state.is_pinned:
+        if self.state.is_pinned:
+            self.world.oracle.resumed_at.setdefault((self.node_id, self.node.time.now_ms), self.world.events.now)
+        else:
             self.world.oracle.executing_since[self.node_id] = self.world.events.now
         if needs_loop := self.world.plan.applications:      # switching is slow
             asyncio._set_running_loop(self.loop)

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import FrameFlag, Kind, ScanFlag, Status
 from fastkv._core.log.command import decode_command
-from fastkv._core.log.entry import Entry
 from fastkv.wire.transactions import TTL_FLAG
 from tests.reference.effects import PRIVATE
 from tests.reference.entry import KEYLESS
@@ -21,7 +20,7 @@ from tests.reference.sessions import Result
 from tests.reference.state_machine import Event, State
 from tests.sim.events import MS
 from tests.sim.faults import HOUR_MS
-from tests.sim.oracle import Violation
+from tests.sim.oracle import Violation, time_of
 from tests.sim.watchers import Watcher
 from tests.sim.workers import CLIENT, Request
 
@@ -57,12 +56,6 @@ def check_replay(world: World) -> State:
     for watcher in world.watchers:
         check_watcher(watcher, model)
     return model
-
-
-def time_of(entry: Entry) -> int:
-    """Return the cluster time that an entry sets, or 0."""
-    start = {Kind.ENTRY_TIME: 0, Kind.ENTRY_EFFECTS: 8}.get(entry.kind)
-    return 0 if start is None else int.from_bytes(entry.body[start : start + 8], "little")
 
 
 def has_deadlines(model: State) -> bool:
