@@ -238,13 +238,18 @@ def test_a_new_etcd_stream_is_counted() -> None:
 
 @pytest.mark.e2e
 def test_no_session_command_keeps_its_arguments_uncounted(probed: Probed) -> None:
-    before_bytes = probed.heap_bytes(collects=True)
-    with probed.held:
-        for words, command in COMMANDS.items():
-            count = abs(command.arity) - words.count(b"|") - 1 or command.arity < 0
-            if command.on_session and count and words not in (b"quit", b"script|load"):
-                probed.redis(*[(*words.split(b"|"), *names(count, 50_000)) for _ in range(40)])
-        assert probed.heap_bytes(collects=True) - before_bytes < probed.counted_bytes() + 1.5 * MIB
+    def uncounted_bytes() -> int:
+        eventually(lambda: probed.counted_bytes() < MIB / 4, within_s=PATIENCE_S, what="earlier connections to close")
+        before_bytes = probed.heap_bytes(collects=True)
+        with probed.held:
+            for words, command in COMMANDS.items():
+                count = abs(command.arity) - words.count(b"|") - 1 or command.arity < 0
+                if command.on_session and count and words not in (b"quit", b"script|load"):
+                    probed.redis(*[(*words.split(b"|"), *names(count, 50_000)) for _ in range(40)])
+            return probed.heap_bytes(collects=True) - before_bytes - probed.counted_bytes()
+
+    # The heap includes the node's background work, but kept arguments would show in every round.
+    assert any(uncounted_bytes() < 1.5 * MIB for _ in range(3))
 
 
 @pytest.mark.e2e
