@@ -120,13 +120,15 @@ def test_a_follower_is_not_deferred_while_its_clients_read(busy):
     assert appends(busy.receive(READ_INDEX, "c", 1, context=7)) == [("c", 3, 4)]
 
 
-def test_a_follower_that_is_catching_up_is_not_deferred():
-    member = leader(max_inflight_bytes=1, max_append_entries=1, heartbeat_ticks=1)
-    for index in (2, 3, 4):
+def test_a_follower_that_one_batch_does_not_catch_up_is_no_longer_deferred():
+    member = leader(max_inflight_bytes=1, max_append_entries=1)
+    member.raft.is_contended, ticks = True, member.raft.parameters.heartbeat_ticks
+    for _ in range(ticks):      # the first heartbeat after a quorum check ends every deferral
         member.tick()
-        member.propose("x")
-        member.acknowledge("b", index)
+    for _ in range(ticks):
+        commit_with_b(member)
     assert appends(member.acknowledge("c", 2)) == [("c", 3, 3)]
+    assert appends(member.acknowledge("c", 3)) == [("c", 4, 4)]
 
 
 def test_deferring_can_be_disabled():
