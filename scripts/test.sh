@@ -289,9 +289,9 @@ background_steps() {
         step "build of the previous release" python -m tests.fixtures.checkouts
         step "cython-lint" cython-lint fastkv
         step "branch coverage of Raft" raft_coverage
-        step "client tests without extension modules" pure_client_tests
     fi
     if selected long; then
+        step "client tests without extension modules" pure_client_tests
         step "debug build" build_for_debugging
         step "simulations on the debug build" on_debug_build python -m tests.sim --seed 900000 --count 3 --quiet
         step "boundary arguments on the debug build" on_debug_build run_pytest tests/boundaries
@@ -304,11 +304,11 @@ if [[ ${#paths[@]} -gt 0 ]]; then
     step "tests on interpreted sources" interpreted_tests "${paths[@]}"
 else
     ! selected short || lint
+    ! selected integration || step "tests that need a quiet machine" quiet_tests
     in_background background_steps
     ! selected short || step "short tests" short_tests
     ! selected integration || step "slow tests" slow_tests
     finish_background
-    ! selected integration || step "tests that need a quiet machine" quiet_tests
     ! selected long || step "core and storage on the debug build" on_debug_build run_pytest -n "$(nproc)" \
         --dist worksteal tests/core tests/storage --ignore tests/storage/postgres
 fi

@@ -99,6 +99,7 @@ def test_a_build_that_requires_the_server_fails_without_a_compiler(source):
     assert "cannot build the fastkv server: it requires a C compiler" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("compiler", ["false", "no-such-compiler"])
 def test_a_failing_compiler_is_an_error(source, compiler):
     done = run_setup(source, "build_ext", "--inplace", CC=compiler, FASTKV_ONLY="codes")

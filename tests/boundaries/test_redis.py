@@ -80,7 +80,7 @@ def wrapped(rng, form, line):
 
 
 @pytest.mark.parametrize("seed", seeds(2, quick=1))
-@pytest.mark.parametrize("form", ["direct", "multi", "script"])
+@pytest.mark.parametrize("form", ["direct", "multi", pytest.param("script", marks=pytest.mark.long)])
 def test_commands(node, form, seed):
     succeeded = set()
     for command in COMMANDS.values():

@@ -83,6 +83,7 @@ async def test_faults_of_links(tmp_path):
         client.close()
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_faults_of_processes(tmp_path):
     async def scenario():

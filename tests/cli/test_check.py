@@ -128,6 +128,8 @@ def test_an_invalid_or_locked_data_directory(data: Path, tmp_path: Path) -> None
         os.close(fd)
 
 
+@pytest.mark.long
+@pytest.mark.sample
 @pytest.mark.parametrize("name", ["wal", f"wal/{1:016x}.wal", "store/data.mdb", "identity.json"])
 def test_an_unreadable_file_is_not_reported_as_corrupt(data: Path, name: str) -> None:
     before, closed = content(data), data / name

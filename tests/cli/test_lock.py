@@ -41,6 +41,7 @@ def test_one_command_at_a_time_each_with_a_greater_token(
     assert (tmp_path / "log").read_text() == "begin\nend\n" * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["lock", "elect"])
 def test_the_command_may_be_fastkv_itself(one_node: str, fastkv_cli: Fastkv, command: str) -> None:
     """What it is told of the lock is not taken for what a client reads from its environment."""
@@ -69,6 +70,7 @@ def test_a_name_may_look_like_an_option(one_node: str) -> None:
     assert "command not found" in run("lock", "a", "--", "no-such-command").stderr
 
 
+@pytest.mark.long
 def test_every_observer_sees_the_leader(one_node: str, fastkv_cli: Fastkv) -> None:
     asking = ("elect", "scheduler", "--endpoints", one_node)
     assert run(*asking).exit_code == 3

@@ -123,6 +123,8 @@ GREEN = {
 USES = "kv = fastkv.connect(sys.argv[1]); print(kv.put('k', 'v')); kv.close()"
 
 
+@pytest.mark.long
+@pytest.mark.sample
 @pytest.mark.parametrize("package", GREEN)
 @pytest.mark.parametrize(
     ("order", "answer"),
@@ -134,7 +136,6 @@ USES = "kv = fastkv.connect(sys.argv[1]); print(kv.put('k', 'v')); kv.close()"
     ],
     ids=["patched first", "patched later", "patched under way", "threads left alone"],
 )
-@pytest.mark.integration
 def test_green_threads_are_refused_immediately(node: Relay, package: str, order: str, answer: str) -> None:
     if importlib.util.find_spec(package) is None:
         pytest.skip(f"{package} is not installed")

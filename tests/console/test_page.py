@@ -178,6 +178,7 @@ def test_the_reason_for_a_leadership_transfer_is_shown(cluster: Cluster, page: P
     assert b'fastkv_server_leaderships_total{reason="request"} 1.0' in new.request("GET", "/metrics")[1]
 
 
+@pytest.mark.long
 def test_a_missing_leader_is_reported_and_local_data_is_shown(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     node.put("before", "kept")
@@ -195,6 +196,7 @@ def test_a_missing_leader_is_reported_and_local_data_is_shown(cluster: Cluster, 
     cluster.leader()
 
 
+@pytest.mark.long
 def test_a_node_that_is_lost_is_found_again(cluster: Cluster, page: Page) -> None:
     node = cluster.followers()[0]
     node.put("found/before", "v")
@@ -317,6 +319,7 @@ def test_landmarks_and_names(cluster: Cluster, page: Page) -> None:
     assert unnamed == []
 
 
+@pytest.mark.long
 def test_the_page_works_with_a_trailing_slash(page: Page, node: Node) -> None:
     assert node.request("PUT", "/kv/slash?db=1", b"v")[0] == 201
     page.go(f"http://127.0.0.1:{node.http_port}/console/?db=1")

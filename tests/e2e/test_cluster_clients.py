@@ -193,6 +193,7 @@ def test_the_messages_of_a_connection_keep_their_order(cluster: Cluster) -> None
             assert [take(each, count) for each in subscribers] == [list(range(count))] * 3
 
 
+@pytest.mark.long
 def test_the_order_holds_with_authentication(secure: Cluster) -> None:
     first, second = secure.followers()
     with ExitStack() as stack:

@@ -65,6 +65,8 @@ def leak_silent_clients(port: int, leaked: ExitStack, count: int) -> None:
         leaked.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S))
 
 
+@pytest.mark.long
+@pytest.mark.sample
 def test_a_restarted_peer_links_to_a_full_node(cluster: Cluster, node: Node, leaked: ExitStack) -> None:
     peer = cluster.nodes["node-2"]
     peer.kill()

@@ -23,6 +23,7 @@ def wait_for(node: Node, text: str) -> None:
     eventually(lambda: text in node.log_text(), what=f"{text!r} in {node.log_path}")
 
 
+@pytest.mark.long
 def test_the_log_explains_how_to_create_the_first_user_and_authenticate(tmp_path: Path) -> None:
     """The commands of the log, typed by somebody who has set FASTKV_USER already."""
     cluster = closed(tmp_path, tmp_path / "not-there")

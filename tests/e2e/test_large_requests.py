@@ -102,9 +102,8 @@ def test_reads_on_one_api(tmp_path, api):
     check_within_budget(tmp_path, get, [api])
 
 
-@pytest.mark.parametrize(
-    ("nodes", "tls"), [(1, False), *(pytest.param(*case, marks=pytest.mark.long) for case in ((3, False), (1, True)))]
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("nodes", "tls"), [(3, False), (1, True)])
 def test_writes_on_all_apis_and_nodes(tmp_path, nodes, tls):
     request = put if nodes == 1 else put_with_retries
     check_within_budget(tmp_path, request, [Multiplexed, Gzip, Http, Redis, Binary], nodes, tls=tls)

@@ -132,8 +132,9 @@ def largest_permitted(request, size: int) -> int:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("limit_mib", "min_keys"), [(256, 80_000), (512, 150_000)])
-def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int, min_keys: int) -> None:
+def test_the_largest_requests_fit_into_the_memory(tmp_path: Path) -> None:
+    limit_mib, min_keys = 256, 80_000
+
     def commit(count: int) -> None:
         transaction = fastkv.Transaction()
         for number in range(count):

@@ -1,7 +1,7 @@
 """Packages are built, installed and run outside the checkout, as users do it.
 
-Compiling takes most of the time, so it is done twice and without optimisation: a wheel from the source distribution
-with the Python that runs the tests, and an installation from the repository with the newest supported Python.
+Compiling takes most of the time, so it is done once, without optimisation, and with the newest supported Python. The
+image's build covers the oldest one.
 """
 
 from __future__ import annotations
@@ -45,21 +45,13 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return copy
 
 
-@pytest.fixture(scope="module")
-def built(source: Path) -> dict[str, Path]:
-    """What `python -m build` makes: a source distribution, and a wheel from that."""
-    run(sys.executable, "-m", "build", cwd=source)
-    (wheel,), (sdist,) = (source / "dist").glob("*.whl"), (source / "dist").glob("*.tar.gz")
-    return {"wheel": wheel, "sdist": sdist}
-
-
-def installed(python: str, package: str | Path, directory: Path, *, compiler: bool = True) -> Path:
-    """Install the package into a new environment, and return the directory of its commands."""
+def installed(python: str, package: str | Path, directory: Path) -> Path:
+    """Install the package into a new environment without a compiler, and return the directory of its commands."""
     directory.mkdir(exist_ok=True)
     run(python, "-m", "venv", directory / "environment", cwd=directory)
     commands = directory / "environment" / "bin"
-    path = os.environ["PATH"] if compiler else str(commands)
-    run(commands / "python", "-m", "pip", "install", "--no-compile", package, cwd=directory, PATH=path)
+    (commands / "git").symlink_to(shutil.which("git"))
+    run(commands / "python", "-m", "pip", "install", "--no-compile", package, cwd=directory, PATH=str(commands))
     return commands
 
 
@@ -71,19 +63,15 @@ def check_that_it_serves(commands: Path, source: Path) -> None:
     assert "site-packages" in run(commands / "python", source / "scripts/check_installation.py", cwd=beside, PATH=path)
 
 
-def test_the_wheel_passes_auditwheel_and_serves_without_a_compiler(
-    source: Path, built: dict[str, Path], tmp_path: Path
-) -> None:
-    tools = f"{Path(sys.executable).parent}:{os.environ['PATH']}"       # for patchelf
-    run(sys.executable, "-m", "auditwheel", "repair", "--wheel-dir", tmp_path, built["wheel"], cwd=source, PATH=tools)
-    (wheel,) = tmp_path.glob("*manylinux*.whl")
-    check_that_it_serves(installed(sys.executable, wheel, tmp_path, compiler=False), source)
-
-
 @pytest.mark.needs("newest-python")
-def test_the_repository_can_be_installed_on_the_newest_python(source: Path, tmp_path: Path) -> None:
+def test_a_wheel_from_the_sdist_passes_auditwheel_and_serves_without_a_compiler(source: Path, tmp_path: Path) -> None:
     python = os.path.realpath(shutil.which("newest-python"))
-    check_that_it_serves(installed(python, f"git+file://{source}", tmp_path), source)
+    run(installed(python, "build", tmp_path / "builder") / "python", "-m", "build", cwd=source)
+    (built,) = (source / "dist").glob("*.whl")
+    tools = f"{Path(sys.executable).parent}:{os.environ['PATH']}"       # for patchelf
+    run(sys.executable, "-m", "auditwheel", "repair", "--wheel-dir", tmp_path, built, cwd=source, PATH=tools)
+    (wheel,) = tmp_path.glob("*manylinux*.whl")
+    check_that_it_serves(installed(python, wheel, tmp_path), source)
 
 
 @pytest.mark.sample
@@ -95,10 +83,8 @@ def test_pip_takes_the_client_s_wheel_on_macos_and_windows_but_never_on_linux(so
         assert (done.returncode == 0) == ("linux" not in platform), platform
 
 
-def test_without_a_compiler_the_client_is_installed_and_works(
-    built: dict[str, Path], cluster: Cluster, tmp_path: Path
-) -> None:
-    commands = installed(sys.executable, built["sdist"], tmp_path, compiler=False)
+def test_without_a_compiler_the_client_is_installed_from_git(source: Path, cluster: Cluster, tmp_path: Path) -> None:
+    commands = installed(sys.executable, f"git+file://{source}", tmp_path)
     assert not list(commands.parent.glob("lib/*/site-packages/fastkv/**/*.so"))
     run(commands / "fastkv", "put", "greeting", "hello", cwd=tmp_path, FASTKV_ENDPOINTS=cluster.endpoints)
     script = "import fastkv, sys; print(fastkv.connect(sys.argv[1]).get('greeting').value)"

@@ -104,6 +104,7 @@ def test_a_forwarded_write_is_one_trace_on_two_nodes(tmp_path: Path, collector: 
         assert len(collector.spans) > before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hangs", [False, True])
 def test_a_stalled_collector_blocks_nothing(tmp_path: Path, hangs: bool) -> None:
     cluster = Cluster(tmp_path, 1, extra=CONFIG)

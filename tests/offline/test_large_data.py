@@ -93,7 +93,6 @@ def restore(new: Cluster, *arguments: str | Path, stage: str, stdin: int = subpr
     return store
 
 
-@pytest.mark.sample
 def test_restore(lost: Lost, new: Cluster) -> None:
     assert restore(new, lost / "late", stage="copying the backup")["state_hash"] == lost.state["state_hash"]
 
@@ -144,6 +143,7 @@ def test_inspect_raft(lost: Lost) -> None:
     assert "reading the log" in run_limited(*command[:-1])[1]
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize("segment_mib", [64, 256])
 def test_a_lack_of_memory_is_not_taken_for_corruption(tmp_path: Path, segment_mib: int) -> None:
     settings = {"storage": {"segment_bytes": segment_mib * MIB}}

@@ -116,6 +116,7 @@ def test_redis_py_and_django_use_the_database_of_their_url(cluster: Cluster, nod
         assert (one.dbsize(), nodes[2].dbsize()) == (0, 1)
 
 
+@pytest.mark.long
 def test_ioredis_never_falls_back_to_database_0(cluster: Cluster, nodes: list[redis.Redis], modules: Path) -> None:
     nodes[0].flushall()
     command = ["node", "selecting.mjs", str(next(iter(cluster)).raft_port), "1", "16"]

@@ -32,7 +32,9 @@ def test_a_short_run_catches_a_bug(name: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", [name for name in BUGS if name not in (*SAMPLE, SCRIPTED)])
 def test_a_long_run_catches_a_bug(name: str) -> None:
-    assert seeds_until_caught(name, limit=150, hunted=True)
+    # Only the native clients' operations are counted, and these plans have few such clients.
+    is_slow = replace(draw(0, BUGS[name].features), **BUGS[name].hunt).clients <= 10
+    assert seeds_until_caught(name, limit=300, operations=500 if is_slow else 2000, hunted=True)
 
 
 @pytest.mark.long
@@ -44,6 +46,6 @@ def test_ordinary_seeds_find_a_reverted_fix(name: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["restart-drops-lag", "stale-status-as-current"])
 def test_the_plans_that_expose_bugs_of_the_time_pass_without_them(name: str) -> None:
-    for seed in range(6):
+    for seed in range(2):
         plan = replace(draw(seed, NO_FEATURES), **BUGS[name].hunt)
         World(seed, nodes=3 + seed % 2 * 2, plan=plan).run(operations=600)

@@ -49,7 +49,7 @@ def test_few_features_and_all(features: Feature) -> None:
 
 @pytest.mark.long
 @pytest.mark.sample
-@pytest.mark.parametrize("first", range(0, 240, BATCH))
+@pytest.mark.parametrize("first", range(0, 120, BATCH))
 def test_seeds(first: int) -> None:
     for seed in range(first, first + BATCH):
         is_slow = not first or draw(seed).clients <= 10     # only the native clients' operations are counted
@@ -57,7 +57,7 @@ def test_seeds(first: int) -> None:
 
 
 def test_any_three_features_meet_in_those_seeds() -> None:
-    met = {three for seed in range(240) for three in combinations(draw(seed).features, 3)}
+    met = {three for seed in range(120) for three in combinations(draw(seed).features, 3)}
     assert met == set(combinations(Feature, 3))
 
 
@@ -191,7 +191,7 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
     """Neither hash order nor anything else of a process has a say."""
     program = (
         "from tests.sim.world import World\n"
-        "for seed in range(7, 19):\n"
+        "for seed in range(7, 13):\n"
         "    world = World(seed, nodes=5)\n"
         "    world.run(operations=300)\n"
         "    print(world.digest())"

@@ -129,13 +129,14 @@ def test_the_runbook_for_a_full_quota_and_its_alert(cluster):
         kv.admin({"do": "quota", "db": 0, "bytes": 0})
 
 
+@pytest.mark.long
 @needs_etcdctl
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
         ("check datascale --auto-compact --auto-defrag", "PASS"),
-        pytest.param("check perf", "writes/s", marks=pytest.mark.long),
+        ("check perf", "writes/s"),
     ],
 )
 def test_the_checks_run(cluster, command, expected):

@@ -36,6 +36,7 @@ def client(nodes):
         yield connected
 
 
+@pytest.mark.long
 def test_failures_have_etcds_errors(client):
     assert error_of(client, "KV/Range", key=b"k") == errors.USER_EMPTY
     for token in ("nonsense", "_admin.AAAA", "_.", log_in(client, "admin")[:-4]):

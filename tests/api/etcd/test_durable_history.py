@@ -81,6 +81,7 @@ def test_the_history_survives_a_kill_of_all_nodes_and_a_snapshot(tmp_path):
             assert next(line for line in events if b"first" in line)
 
 
+@pytest.mark.long
 def test_a_new_member_gets_the_history_from_before_its_snapshot(tmp_path):
     with running_cluster(tmp_path, 1, etcd=True, settings=SETTINGS) as cluster, etcd_client(cluster.leader()) as etcd:
         etcd.call("KV/Put", key=b"quiet", value=b"first")
@@ -92,6 +93,7 @@ def test_a_new_member_gets_the_history_from_before_its_snapshot(tmp_path):
         assert_has_everything(new, last)
 
 
+@pytest.mark.long
 def test_a_compaction_frees_the_files_on_every_node(tmp_path):
     with running_cluster(tmp_path, etcd=True, settings=SETTINGS) as cluster, etcd_client(cluster.leader()) as etcd:
         last = churn(cluster)
@@ -130,6 +132,7 @@ def test_a_repaired_node_copies_its_corrupt_history_from_the_others(tmp_path):
         assert_has_everything(node, last)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("disk_bytes", [0, 64 << 20])
 def test_without_the_etcd_port_only_the_setting_creates_files(tmp_path, disk_bytes):
     settings = {**SETTINGS, "history": {"bytes": 0} | ({"disk_bytes": disk_bytes} if disk_bytes else {})}

@@ -110,12 +110,13 @@ def finish_runbook(cluster, urls):
         assert node.metric("server_refuses_writes") == node.metric("quotas_reached") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "kind", "tenths", "rounds"),
     [
         (1, "tmpfs", 7, 1),
-        pytest.param(1, "ext4", 3, 2, marks=pytest.mark.long),     # no copy of the rest fits
-        pytest.param(3, "ext4", 7, 1, marks=pytest.mark.long),
+        (1, "ext4", 3, 2),     # no copy of the rest fits
+        (3, "ext4", 7, 1),
     ],
 )
 def test_a_full_disk(tmp_path, count, kind, tenths, rounds):

@@ -48,7 +48,6 @@ def transcript(url, script):
 
 @pytest.mark.needs("etcd")
 @pytest.mark.long
-@pytest.mark.sample
 def test_a_runbook_gives_the_same_output_as_on_etcd_across_a_restart(tmp_path):
     with TemporaryCluster(etcd=True) as cluster:
         (node,) = cluster.nodes

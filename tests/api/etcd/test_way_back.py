@@ -95,6 +95,7 @@ def test_etcdutl_reads_and_bumps_the_revision_after_deletions(tmp_path, kept):
         assert (described["revision"], described["keys"]) == (expected, kept)
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_a_session_is_not_mistaken_for_a_lease(tmp_path):
     with TemporaryCluster() as cluster:

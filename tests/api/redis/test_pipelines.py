@@ -87,7 +87,7 @@ def test_a_pipeline_longer_than_all_socket_buffers_is_answered(share):
     assert (Counter(answers), counter) == ({1: 1, b"v" * 500: 60_000}, b"1")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_pipeline_over_the_limit_fails_and_is_not_resent(share, monkeypatch):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.05)
 

@@ -123,6 +123,7 @@ def test_an_error_does_not_show_the_password(tmp_path, one_node: str, address: s
     assert (result.exit_code, result.stderr[:6], "hunter2" in result.stderr) == (1, "error:", False)
 
 
+@pytest.mark.long
 def test_the_spellings_of_other_clients_reach_the_server(tmp_path, one_node: str) -> None:
     certificate = CertificateAuthority.create(tmp_path / "certs", "tests", days=1).node("redis", "redis", [], days=1)
     ca, (tls_port,) = tmp_path / "certs" / "ca.crt", free_ports(1)

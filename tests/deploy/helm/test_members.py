@@ -47,6 +47,7 @@ def run_hook(name, *values):
     return run_in_pod(container["args"][0], name, PATH=f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}")
 
 
+@pytest.mark.long
 @pytest.mark.needs("helm")
 def test_nothing_restarts_while_a_voter_is_down(cluster, members):
     cluster.nodes["node-1"].stop()

@@ -112,6 +112,7 @@ def test_a_node_restores_its_store_from_the_tables(server: Server, tmp_path: Pat
         assert "store from PostgreSQL, 3000 keys" in node.log_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", ["UPDATE node_1.kv SET value = 'edited'", "DELETE FROM node_1.about"])
 def test_the_advice_of_check_repairs_the_tables(server: Server, tmp_path: Path, damage: str) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as (node,):
@@ -182,6 +183,7 @@ def log_of(node: Node) -> dict[str, int]:
     return page
 
 
+@pytest.mark.long
 def test_a_replica_that_lags_takes_over(server: Server, tmp_path: Path) -> None:
     """It has only what was there when it began, and first it does not take writes."""
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
