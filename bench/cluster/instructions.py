@@ -29,7 +29,7 @@ from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes
 from bench.processes import temporary_servers
 from tests.framework.apis import Api, Binary, Etcd, Http, Redis
-from tests.framework.cluster import Node
+from tests.framework.cluster import Node, eventually
 
 RECORDED = Path(__file__).with_suffix(".json")
 SETTINGS = {
@@ -108,6 +108,9 @@ def measure(
         third.start()
         nodes.leader(within_s=START_S, every_s=1)
         nodes.transfer_leadership(leader)
+        eventually(     # earlier releases begin with version 1, and need all nodes to leave it
+            lambda: leader.status()["protocol_version"] > 1, within_s=START_S, every_s=1, what="the protocol's upgrade"
+        )
         count = partial(_count, counted, servers.directory, profiles)
         with third.paused():
             time.sleep(SETTLE_S)
