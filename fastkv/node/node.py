@@ -195,7 +195,7 @@ class Node:
         self._last_ticket = log.durable_ticket
         self._checkpoint_due = self._campaigns_first = False
         self._eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
-        self._snapshots = SnapshotServer(store, transport.send, parameters, self._hash_checker.raise_alarm)
+        self._snapshots = SnapshotServer(store, transport.send, parameters, self.mark_corrupt)
         self._fetch = SnapshotFetcher(store, transport.send, parameters, self._fetched)
         self._installer = SnapshotInstaller(
             raft, machine, store, log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
@@ -749,9 +749,13 @@ class Node:
 
     def _broadcast_status(self) -> None:
         if self._gossip.is_due(self.now):
+            alarm = self.alarm
             state, time, clocks = self._admission.disk_state, self.time.time_and_term(), self.time.read_clocks()
             self._gossip.broadcast(
                 self.now, disks=self._members.disks, disk_state=state, time=time, clocks=clocks,
                 is_mostly_store=self.disk_budget.is_mostly_store, needs_pause=self._admission.needs_pause,
                 has_long_work=self._long_work.is_own, limits=tuple(self.machine.own_limits),
             )  # fmt: skip
+            if self.alarm != alarm:     # the state hashes differ
+                self._admission.update(self.now)
+                self._wake()

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv._core.codes import Kind
+from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
@@ -151,3 +151,13 @@ def test_both_ways_send_and_store_the_same(seed):
     assert skipped > 100
     assert short.log.read(1, len(terms) - 1, 1 << 30) == full.log.read(1, len(terms) - 1, 1 << 30)
     assert (short.node.applied_index, short.machine.state_hash) == (commit, full.machine.state_hash)
+
+
+def test_an_idle_node_refuses_requests_as_soon_as_it_finds_that_it_has_diverged(three):
+    node = three.node
+    deliver(three, append(1))
+    for node_id, state_hash in ("node-1", 1), ("node-2", 2), ("node-3", 2):
+        node._hash_checker.record(node_id, [(1000, state_hash)])
+    while not node.alarm:
+        node.tick(1)
+    assert node.ingress.refuse_reads == node.ingress.refuse_writes == Status.CORRUPT_STATE
