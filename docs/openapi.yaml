@@ -80,6 +80,7 @@ paths:
           description: Not modified
           headers:
             ETag: {$ref: "#/components/headers/ETag"}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
         "409": {$ref: "#/components/responses/WrongType"}
@@ -115,6 +116,7 @@ paths:
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Stored"}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
@@ -151,6 +153,7 @@ paths:
                     properties:
                       message: {const: Key deleted successfully}
                       revision: {$ref: "#/components/schemas/Revision"}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
@@ -198,6 +201,7 @@ paths:
                       value: {type: string, pattern: "^-?[0-9]+$"}
                       value_bytes: {type: integer, minimum: 0}
                       revision: {$ref: "#/components/schemas/Revision"}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
@@ -243,11 +247,13 @@ paths:
                 type: object
                 required: [items, count, cursor, revision]
                 properties:
+                  shard: {type: string, description: The only shard whose keys are listed}
                   items: {type: array, items: {$ref: "#/components/schemas/ListedItem"}}
                   count: {type: integer, minimum: 0}
                   cursor: {type: [string, "null"]}
                   revision: {$ref: "#/components/schemas/Revision"}
             application/x-ndjson: {}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "410":
           description: The cursor has expired, or the revision has been compacted; see "code"
@@ -268,6 +274,7 @@ paths:
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Deleted"}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -304,6 +311,7 @@ paths:
                 properties:
                   count: {type: integer, minimum: 0}
                   groups: {type: array, items: {type: object, required: [consumers, lag, pending, oldest_pending]}}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
@@ -343,6 +351,7 @@ paths:
                 properties:
                   removed: {type: boolean}
                   added: {type: boolean}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
@@ -384,6 +393,7 @@ paths:
                       length: {type: integer, minimum: 0}
                       elements: {type: array, items: {$ref: "#/components/schemas/Element"}}
                       cursor: {type: [string, "null"]}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
@@ -543,6 +553,7 @@ paths:
           content:
             text/event-stream: {}
             application/x-ndjson: {}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "410": {$ref: "#/components/responses/Compacted"}
         "429": {$ref: "#/components/responses/Overloaded"}
@@ -566,6 +577,7 @@ paths:
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Outcome"}
+        "307": {$ref: "#/components/responses/Moved"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
@@ -1226,6 +1238,9 @@ components:
       description: Seconds to wait before retrying
       schema: {type: integer}
   responses:
+    Moved:
+      description: The key belongs to the shard in the Location header; nothing was done
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     BadRequest:
       description: Invalid key, parameter, condition or body
       content: {application/json: {schema: {$ref: "#/components/schemas/BadRequest"}}}
@@ -1319,6 +1334,9 @@ components:
       properties:
         error: {type: string, description: Human-readable message; may change}
         code: {type: string, pattern: "^[A-Z_]+$", description: Stable; docs/failures.md lists them}
+    Moved:
+      description: The key belongs to the shard in the Location header; nothing was done
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     BadRequest:
       allOf:
         - $ref: "#/components/schemas/Error"
@@ -1540,6 +1558,7 @@ components:
         deleted: {type: integer, minimum: 0}
         revision: {$ref: "#/components/schemas/Revision"}
         in_parts: {const: true, description: There were too many keys to delete atomically}
+        shard: {type: string, description: The only shard whose keys were deleted}
     Stored:
       allOf:
         - $ref: "#/components/schemas/Key"
@@ -1687,6 +1706,10 @@ components:
         console_writes: {type: boolean}
         health: {$ref: "#/components/schemas/Health"}
         space: {$ref: "#/components/schemas/Quotas"}
+        shards:
+          type: array
+          description: Empty unless the cluster is sharded
+          items: {type: object, required: [name, slots, epoch, nodes, state, leader]}
         now_ms: {$ref: "#/components/schemas/Moment"}
         members:
           type: array

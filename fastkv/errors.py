@@ -265,6 +265,18 @@ class QuotaExceeded(FastKVError):
     code = "QUOTA_EXCEEDED"
 
 
+class CrossSlot(FastKVError):
+    """The keys of a transaction are in different hash slots. Nothing was done. Give them the same {tag}."""
+
+    code = "CROSS_SLOT"
+
+
+class Sharded(FastKVError):
+    """A sharded cluster does not have this feature, such as leases. Nothing was done."""
+
+    code = "SHARDED"
+
+
 class TooManyLeases(FastKVError):
     """The cluster has reached its limit on leases; nothing was changed."""
 
@@ -336,6 +348,18 @@ class NotDone(FastKVError):
     """The request was not executed and never will be; it is safe to retry."""
 
     code = "NOT_DONE"
+
+
+class Moved(NotDone):
+    """The key belongs to another shard. The client follows it there, unless `follow_leader` is False."""
+
+    code = "MOVED"
+
+
+class NoSlots(NotDone):
+    """The shard was restored, and serves no keys until `fastkv shard init` lists all shards."""
+
+    code = "NO_SLOTS"
 
 
 class Unavailable(NotDone):
@@ -448,6 +472,10 @@ _BY_STATUS: dict[int, type[FastKVError]] = {
     Status.SHUTTING_DOWN: Unavailable,
     Status.SESSION_EXPIRED: SessionExpired,
     Status.CORRUPT_STATE: CorruptState,
+    Status.MOVED: Moved,
+    Status.NO_SLOTS: NoSlots,
+    Status.CROSS_SLOT: CrossSlot,
+    Status.SHARDED: Sharded,
     Status.TIMEOUT: Timeout,
     Status.CURSOR_EXPIRED: CursorExpired,
     Status.OUTCOME_UNKNOWN: OutcomeUnknown,

@@ -6,7 +6,7 @@ describes the versions and the compatibility guarantees.
 
 __version__ = "0.4.1.dev0"
 
-PROTOCOL_VERSION = 9
+PROTOCOL_VERSION = 10
 """The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
 """The oldest supported protocol version, which is that of release 0.1.0."""

@@ -11,9 +11,6 @@ import pytest
 ROOT = Path(__file__).parent.parent
 
 KNOWN = {
-    frozenset({"fastkv.client.aio", "fastkv.client.bulk_writes", "fastkv.client.multi_key"}): (
-        "the client's methods call what goes through many requests, which is given the client and names its type"
-    ),
     frozenset(
         f"fastkv.raft.{name}"
         for name in (

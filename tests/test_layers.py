@@ -13,12 +13,13 @@ PACKAGE = ROOT / "fastkv"
 
 LEAVES = {
     "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream", "raft_log_types",
-    "rdb", "redaction", "version",
+    "rdb", "redaction", "shard_map", "version",
 }  # fmt: skip
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "rdb": set(),
-    "_core": {"rdb"},
+    "shard_map": set(),
+    "_core": {"rdb", "shard_map"},
     "version": set(),
     "compiled": set(),
     "raft_log_types": {"_core"},
@@ -40,7 +41,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "service": {"net", "node", *LOWER, *LEAVES},
     "api": {"net", "node", "service", *LOWER, *LEAVES},
     "offline": {"node", *LOWER, *LEAVES},
-    "server": {"api", "net", "node", "offline", "service", *LOWER, *LEAVES},
+    "server": {"api", "client", "net", "node", "offline", "service", *LOWER, *LEAVES},
     "client": {"_core", "net", "wire", *LEAVES},
     "loadgen": {"_core", "client", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
@@ -177,10 +178,10 @@ def f(self, node, config):
     assert sorted(found) == ["node._gossip", "node.log", "self._node.raft", "self.node.machine"]
 
 
-def test_the_compiled_core_imports_only_the_rdb_decoder() -> None:
+def test_the_compiled_core_imports_only_the_rdb_decoder_and_the_shard_map() -> None:
     for path in CYTHON_FILES:
         modules = re.findall(r"^\s*(?:from|c?import)\s+(fastkv[\w.]*)", path.read_text(), re.MULTILINE)
-        assert all(module.startswith(("fastkv._core", "fastkv.rdb")) for module in modules), (short(path), modules)
+        assert {module.split(".")[1] for module in modules} <= {"_core", *MAY_IMPORT["_core"]}, short(path)
 
 
 CORE_LAYERS = {"": 0, "log": 1, "state": 2, "frontend": 3, "redis": 4, "grpc": 4, "client": 4, "loadgen": 4}

@@ -336,3 +336,39 @@ groups:
             The node will soon refuse connections, to keep file descriptors available for its log.
             What to do: check fastkv_connections for a connection leak, or raise LimitNOFILE and limits.connections.
           runbook: "docs/failures.md#fastkvfewfilesleft"
+
+      - alert: FastkvShardUnreachable
+        expr: fastkv_shards_unreachable > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach another shard"
+          description: >-
+            The other shard has no majority, or the network, a certificate or shards.user is wrong.
+            What to do: run fastkv shard status, which names the cause.
+          runbook: "docs/failures.md#fastkvshardunreachable"
+
+      - alert: FastkvShardUsersOutdated
+        expr: fastkv_shard_users_outdated > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has outdated users and roles"
+          description: >-
+            This shard has not copied a change from the first shard, so a revoked password may still work.
+            What to do: run fastkv shard status, and check that shards.user has the permission backup.
+          runbook: "docs/failures.md#fastkvshardusersoutdated"
+
+      - alert: FastkvSplitStalled
+        expr: fastkv_shard_split_stalled > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot continue its split"
+          description: >-
+            Released slots are waiting for their standby, or a replay or a sweep keeps failing.
+            What to do: run fastkv shard status, which names the way forward and the way back.
+          runbook: "docs/failures.md#fastkvsplitstalled"

@@ -27,6 +27,7 @@ cpdef enum Opcode:
     LEASES = 0x21          # list all leases, or one lease with its keys
     COMPACT = 0x22         # raise the compaction revision of the etcd API
     ADVANCE_REVISION = 0x23     # only a node itself submits this; it is not a frame
+    SHARD = 0x24           # the map of the shards, and what shards request from each other
     # Peer messages.
     RAFT = 0x40
     APPEND = 0x41
@@ -73,6 +74,8 @@ cpdef enum Status:
     SHUTTING_DOWN = 24
     SESSION_EXPIRED = 25   # this attempt was not done; an earlier one may have been
     CORRUPT_STATE = 26     # this node's state has diverged, so it serves no requests
+    MOVED = 27             # the key's hash slot belongs to another shard
+    NO_SLOTS = 28          # a restored shard serves nothing until `fastkv shard init`
     # Reads that could not be served in time.
     TIMEOUT = 30
     CURSOR_EXPIRED = 31
@@ -93,6 +96,8 @@ cpdef enum Status:
     LEASE_EXISTS = 58      # the chosen lease ID is in use
     KEY_REQUIRED = 59      # the key of a write with KEEP_VALUE or KEEP_LEASE does not exist
     QUOTA_EXCEEDED = 60    # the write would add data to a database that has reached a quota
+    CROSS_SLOT = 61        # on a shard, the keys of a request are in different hash slots
+    SHARDED = 62           # a shard does not have this feature
 
 cpdef enum Kind:
     NOOP = 0
@@ -113,6 +118,8 @@ cpdef enum Kind:
     ENTRY_COMPACT = 23
     ENTRY_ADVANCE_REVISION = 24
     ENTRY_EFFECTS = 25     # the writes and replies of Redis commands that the leader has executed
+    ENTRY_SHARDS = 26      # replaces the shard record
+    ENTRY_COPY = 27        # on a standby, an entry of its source
 
 cpdef enum FrameFlag:
     RESPONSE = 0x80
@@ -120,6 +127,7 @@ cpdef enum FrameFlag:
     FORWARDED = 0x02
     STALE = 0x04
     RESULT_DROPPED = 0x08          # duplicate write whose original payload was too large to save
+    ONE_SHARD = 0x20       # SCAN and DELETE_RANGE: other shards may have keys in the range too
 
 cpdef enum CommandFlag:
     COMPARE = 0x01
@@ -233,3 +241,4 @@ cpdef enum:
     QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS
     PIPELINING_MIN_VERSION = 9            # ENTRY_EFFECTS that build on entries in flight, and ClientFlag.RESUMES
     LIMITS_MIN_VERSION = 9                # `RequestLimits`, TXN_WIDE, and the grace period of ENTRY_TIME
+    SHARDS_MIN_VERSION = 10               # SHARD, ENTRY_SHARDS and ENTRY_COPY

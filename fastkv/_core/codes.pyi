@@ -58,6 +58,7 @@ LOGINS_MIN_VERSION: int
 QUOTAS_MIN_VERSION: int
 PIPELINING_MIN_VERSION: int
 LIMITS_MIN_VERSION: int
+SHARDS_MIN_VERSION: int
 
 class Opcode(IntEnum):
     HELLO = 0x01
@@ -84,6 +85,7 @@ class Opcode(IntEnum):
     LEASES = 0x21
     COMPACT = 0x22
     ADVANCE_REVISION = 0x23
+    SHARD = 0x24
     RAFT = 0x40
     APPEND = 0x41
     FORWARD = 0x42
@@ -128,6 +130,8 @@ class Status(IntEnum):
     SHUTTING_DOWN = 24
     SESSION_EXPIRED = 25
     CORRUPT_STATE = 26
+    MOVED = 27
+    NO_SLOTS = 28
     TIMEOUT = 30
     CURSOR_EXPIRED = 31
     COMPACTED = 32
@@ -145,6 +149,8 @@ class Status(IntEnum):
     LEASE_EXISTS = 58
     KEY_REQUIRED = 59
     QUOTA_EXCEEDED = 60
+    CROSS_SLOT = 61
+    SHARDED = 62
 
 class Kind(IntEnum):
     NOOP = 0
@@ -165,6 +171,8 @@ class Kind(IntEnum):
     ENTRY_COMPACT = 23
     ENTRY_ADVANCE_REVISION = 24
     ENTRY_EFFECTS = 25
+    ENTRY_SHARDS = 26
+    ENTRY_COPY = 27
 
 class FrameFlag(IntEnum):
     RESPONSE = 0x80
@@ -172,6 +180,7 @@ class FrameFlag(IntEnum):
     FORWARDED = 0x02
     STALE = 0x04
     RESULT_DROPPED = 0x08
+    ONE_SHARD = 0x20
 
 class CommandFlag(IntEnum):
     COMPARE = 0x01

@@ -35,6 +35,7 @@ COMMANDS = {
     "cluster": "fastkv.cli.cluster:cluster",
     "member": "fastkv.cli.member:member",
     "leader": "fastkv.cli.member:leader",
+    "shard": "fastkv.cli.shard.command:shard",
     "quota": "fastkv.cli.space:quota",
     "defrag": "fastkv.cli.space:defrag",
     "config": "fastkv.cli.config:config",

@@ -41,9 +41,11 @@ from fastkv.cli.options import (
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
+from fastkv.shard_map import MAX_SHARDS
 
 DEFAULT_DATA_DIR = str(DEFAULT_CLUSTER["cluster"]["data_dir"])
 MAX_NODES = 99
+REDIS_CLUSTER_PORT = 7000
 
 
 @click.group()
@@ -61,6 +63,10 @@ def cluster() -> None:
 @cluster.command(context_settings={"allow_extra_args": True})
 @config_option
 @click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes. [default: from the configuration]")
+@click.option(
+    "--shards", type=click.IntRange(1, MAX_SHARDS),
+    help="Start this many clusters as shards, with Redis Cluster ports from 7000 unless others are given.",
+)
 @data_dir_option
 @click.option("--base-http-port", type=int, help="The HTTP port of node-1. Other nodes use the following ports.")
 @click.option("--base-raft-port", type=int, help="The binary protocol port of node-1. Others use the following ports.")
@@ -93,6 +99,7 @@ def cluster() -> None:
 def up(
     config: Path | None,
     nodes: int | None,
+    shards: int | None,
     data_dir: Path | None,
     base_http_port: int | None,
     base_etcd_port: int | None,
@@ -116,6 +123,7 @@ def up(
     Example:
       fastkv cluster up --config config/multi-node-cluster.yaml
       fastkv cluster up --secure
+      fastkv cluster up --shards 3
       fastkv cluster up --nodes 5 --base-http-port 8181 --base-raft-port 9101 --data-dir /tmp/five --detach
     """
     require_server()
@@ -133,7 +141,8 @@ def up(
             nodes=nodes,
             data_dir=data_dir,
             base_http_port=base_http_port,
-            redis_cluster_ports=_ports_from(base_redis_cluster_port),
+            redis_cluster_ports=_ports_from(base_redis_cluster_port or (shards and REDIS_CLUSTER_PORT)),
+            shards=shards or 0,
             base_raft_port=base_raft_port,
             postgres=postgres,
             secure=secure,
@@ -156,17 +165,28 @@ def up(
         if cause := check_postgres(plan):
             click.echo(f"warning: the nodes cannot write their tables yet: {cause}", err=True)
         if not detach:
-            status = supervise(
-                plan, announce=_announce, ready=lambda leader: _print_addresses(plan, leader), deadline_s=deadline_s
-            )
-            sys.exit(status)
+            sys.exit(supervise(plan, announce=_announce, ready=partial(_on_ready, plan), deadline_s=deadline_s))
         _up_detached(plan, deadline_s, as_json)
+
+
+def _initialize(plan: ClusterPlan) -> None:
+    if plan.shard_configs:
+        from fastkv.cli.local_cluster.shards import initialize_shards  # an ordinary start needs no client
+
+        initialize_shards(plan)
+
+
+def _on_ready(plan: ClusterPlan, leader: str) -> None:
+    _initialize(plan)
+    _print_addresses(plan, leader)
 
 
 def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
     try:
         detached.start(plan)
         leader = detached.wait_for_leader(plan, deadline_s=deadline_s)
+        if leader is not None:
+            _initialize(plan)
     except BaseException:
         detached.stop(plan.data_dir)
         raise
@@ -176,7 +196,7 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
         message = f"no leader within {deadline_s:g} s, so the nodes were stopped; see {logs}"
         fail(message, "NO_LEADER", Exit.UNREACHABLE, as_json=as_json)
     if as_json:
-        nodes = next(iter(plan.nodes.values())).cluster.nodes
+        nodes = {name: node.cluster.nodes[name] for name, node in plan.nodes.items()}
         addresses = {name: {"raft": str(node.raft), "http": str(node.http)} for name, node in nodes.items()}
         for name, node in nodes.items():
             if etcd_port := plan.nodes[name].server.etcd_port:
@@ -326,14 +346,16 @@ def _endpoints(plan: ClusterPlan) -> str:
 
 
 def _ports_from(base: int | None) -> range:
-    return range(base, base + MAX_NODES) if base else range(0)
+    return range(base, base + MAX_NODES * MAX_SHARDS) if base else range(0)
 
 
 def _print_addresses(plan: ClusterPlan, leader: str) -> None:
     """Print the addresses of a new cluster, and commands to try."""
     first = next(iter(plan.nodes.values()))
-    addresses = first.cluster.nodes
-    _announce(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} is the leader. Data in {plan.data_dir}")
+    addresses = {name: node.cluster.nodes[name] for name, node in plan.nodes.items()}
+    names, curl = ", ".join(each.name for each in plan.clusters), "curl -L" if plan.shard_configs else "curl"
+    state = "see `fastkv shard status`" if plan.shard_configs else f"{leader} is the leader"
+    _announce(f"{len(addresses)} nodes of {names} are up; {state}. Data in {plan.data_dir}")
     scheme = "https" if plan.secure else "http"
     for name, address in addresses.items():
         etcd_port = plan.nodes[name].server.etcd_port
@@ -348,10 +370,10 @@ def _print_addresses(plan: ClusterPlan, leader: str) -> None:
             _announce(f"  export {name}={shlex.quote(value)}")
         _announce("  fastkv put greeting hello")
         login = '--cacert "$FASTKV_CA" -u "$FASTKV_USER:$(cat "$FASTKV_PASSWORD_FILE")"'
-        _announce(f"  curl {login} https://{other}/kv/greeting")
+        _announce(f"  {curl.replace('-L', '--location-trusted')} {login} https://{other}/kv/greeting")
         _announce("in Python, with the same variables: fastkv.connect(from_env=True)")
         return
     _announce("try:")
     _announce(f"  curl http://{one}/cluster/status")
-    _announce(f"  curl -X PUT http://{one}/kv/greeting -d 'hello world'")
-    _announce(f"  curl http://{other}/kv/greeting")
+    _announce(f"  {curl} -X PUT http://{one}/kv/greeting -d 'hello world'")
+    _announce(f"  {curl} http://{other}/kv/greeting")

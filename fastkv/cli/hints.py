@@ -48,6 +48,11 @@ HINTS = {
     "BACKUP_EXISTS": "choose another file name, or pass --directory to name files by date",
     "BAD_ARCHIVE": "",
     "RESTORE_REFUSED": "",
+    # shards
+    "MOVED": "`fastkv shard status` shows which shard has each slot",
+    "NO_SLOTS": "to use one shard's backup as an ordinary cluster, run `fastkv shard init --undo`",
+    "CROSS_SLOT": "only the part of a key in braces selects its slot, as in {user:7}:cart",
+    "SHARDED": "docs/scale-out.md lists what a sharded cluster gives up",
     # import
     "BAD_IMPORT": "",
     "FOLLOW_FAILED": "",

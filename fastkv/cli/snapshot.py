@@ -121,7 +121,7 @@ def save(
         _save_to_output(fetch, as_json)
         return
     parent = directory if directory is not None else file.parent if file is not None else Path()
-    with _exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
+    with exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
         if file is not None and file.exists():
             raise BackupExists(f"{file} already exists and was not overwritten")
         parent.stat()        # report a missing directory by its own name, not by that of a file in it
@@ -149,7 +149,7 @@ def _save_to_output(fetch: Callable[..., dict[str, Any]], as_json: bool) -> None
         raise click.UsageError("a backup is binary, but standard output is a terminal: redirect it, or name a file")
     output = sys.stdout.buffer
     with contextlib.redirect_stdout(sys.stderr):
-        with _exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
+        with exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
             _lower_priority()
             saved = fetch(partial(pipe_backup, output=output, progress=on_progress))
         _print_saved(saved, as_json)
@@ -195,7 +195,7 @@ def status(file: Path | str, as_json: bool) -> None:
     require_server()
     from fastkv.offline import backup_files
 
-    with _exit_on_file_error(as_json), _open_input(file) as source:
+    with exit_on_file_error(as_json), _open_input(file) as source:
         described = backup_files.status(source, show_stages(quiet=as_json))
     if as_json:
         print_json(described)
@@ -245,7 +245,7 @@ def to_etcd(backup: Path, output: Path, is_partial: bool, as_json: bool) -> None
     require_server()
     from fastkv.offline.etcd_export import convert_to_etcd
 
-    with _exit_on_file_error(as_json):
+    with exit_on_file_error(as_json):
         done = convert_to_etcd(backup, output, is_partial=is_partial, stage=show_stages(quiet=as_json))
     _print_warnings(done)
     if as_json:
@@ -300,6 +300,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
 )
 @click.option("--keep-name", is_flag=True, help="Reuse the old cluster's name. Safe only if none of its nodes is left.")
 @click.option("--from-cluster", default="", metavar="NAME", help="Fail unless the backup is from this cluster.")
+@click.option("--standby", is_flag=True, help="Create the standby of a split; see `fastkv shard split`.")
 @click.option("--yes", is_flag=True, help="Do not prompt when restoring from a node's data directory.")
 @json_option
 def restore(
@@ -315,6 +316,7 @@ def restore(
     bump: int | None,
     keep_name: bool,
     from_cluster: str,
+    standby: bool,
     yes: bool,
     as_json: bool,
 ) -> None:
@@ -355,11 +357,11 @@ def restore(
         raise click.UsageError("--to-index, --to-revision and --to-time are mutually exclusive")
     if archive is None and (to_index or to_revision or to_time):
         raise click.UsageError("--to-index, --to-revision and --to-time require --archive")
-    with _exit_on_file_error(as_json):
+    with exit_on_file_error(as_json):
         settings = load_config(config, os.environ, {"node_id": node_id, "data_dir": data_dir})
         target = RestoreTarget(to_index, to_revision, to_time)
         with contextlib.nullcontext(Schema(schema or "")) if file is None else _open_input(file) as source:
-            plan = RestorePlan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
+            plan = RestorePlan(source, settings, archive, target, bump, keep_name, from_cluster, standby)
             done = restore(plan, show_stages(quiet=as_json), partial(_confirm, yes=yes, as_json=as_json))
     _print_warnings(done)
     if as_json:
@@ -373,6 +375,9 @@ def restore(
         click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
     click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}; restore {done['restored']}, same on all nodes")
     click.echo(f"continues at revision {done['first_revision']}; members {', '.join(done['members'])}")
+    if "shard" in done:
+        step = "`fastkv shard split finish`" if standby else "`fastkv shard init` with all shards"
+        click.echo(f"a copy of shard {done['shard']['name']}: start all its nodes, and run {step}")
 
 
 def _confirm(survivor: SurvivingNode, *, yes: bool, as_json: bool) -> None:
@@ -408,7 +413,7 @@ def _summary(saved: dict[str, Any]) -> str:
 
 
 @contextlib.contextmanager
-def _exit_on_file_error(as_json: bool) -> Iterator[None]:
+def exit_on_file_error(as_json: bool) -> Iterator[None]:
     """Report errors like `exit_on_error`, and an OSError or a MemoryError as STORAGE_ERROR."""
     try:
         with exit_on_error(as_json=as_json):

@@ -7,6 +7,7 @@ from typing import Any
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.marshalling import error_from_reply
+from fastkv.client.router import Router
 from fastkv.codec import Opcode, Status
 from fastkv.errors import ProtocolError, error_for
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
@@ -16,6 +17,7 @@ class AdminMixin:
     """The cluster administration methods of `AsyncClient`."""
 
     _cluster: Cluster
+    _router: Router
 
     async def admin(
         self, request: dict[str, Any], *, timeout: float | None = None  # noqa: ASYNC109
@@ -42,9 +44,11 @@ class AdminMixin:
         """
         # A slow read is resent to another node, so diagnostic reports, which may take seconds, are not reads.
         is_read = request.get("do") in ("members", "access", "quotas")
-        reply = await self._cluster.request(
-            Opcode.ADMIN, json.dumps(request).encode(), writes=not is_read, timeout_s=timeout
-        )
+        body = json.dumps(request).encode()
+        reply = await self._cluster.request(Opcode.ADMIN, body, writes=not is_read, timeout_s=timeout)
+        if reply.status == Status.MOVED and self._router.follows:
+            first = await self._router.first(timeout)
+            reply = await first.cluster.request(Opcode.ADMIN, body, writes=True, timeout_s=timeout)
         try:
             answer = json.loads(reply.body)
         except ValueError:

@@ -10,10 +10,9 @@ from typing import Any, Self, SupportsIndex
 
 from fastkv.client.addresses import DEFAULT_ENDPOINT, parse_endpoints
 from fastkv.client.admin import AdminMixin
-from fastkv.client.batch_sender import BatchReader, BatchWriter
-from fastkv.client.bulk_writes import BulkWriter, WriteTally, delete_individually, normalize_pairs, read_all
-from fastkv.client.cluster import Cluster
-from fastkv.client.coalescing import SMALL_BYTES, RequestCoalescer, unwrap_item, unwrap_revision
+from fastkv.client.batch_sender import BatchWriter
+from fastkv.client.bulk_writes import BulkWriter, delete_individually, normalize_pairs
+from fastkv.client.coalescing import SMALL_BYTES, unwrap_item, unwrap_revision
 from fastkv.client.connection import Reply
 from fastkv.client.environment import credentials_from_env, db_from_env, endpoints_from_env, tls_from_env
 from fastkv.client.leases import LeaseMixin
@@ -30,11 +29,13 @@ from fastkv.client.marshalling import (
     revision_of,
     text_bytes,
 )
-from fastkv.client.multi_key import MAX_ATOMIC_READ_KEYS, delete_range, read_atomically
+from fastkv.client.merged_scan import MergedScan
+from fastkv.client.multi_key import MAX_ATOMIC_READ_KEYS, RangeDeletion, read_atomically
 from fastkv.client.recipes.factory import RecipesMixin
 from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
+from fastkv.client.routed_bulk import get_all, put_all
+from fastkv.client.router import Route, Router
 from fastkv.client.scan import Scan, scan_request
-from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings, check_db
 from fastkv.client.tls import ClientCert, ClientTls, TlsOption, create_client_tls, encode_credentials
 from fastkv.client.transaction import (
@@ -48,8 +49,8 @@ from fastkv.client.transaction import (
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch, watch_request
 from fastkv.client.watch_stream import ChangeFeed
-from fastkv.codec import Consistency, FrameFlag, Kind, Opcode, Status, encode_command
-from fastkv.errors import AnswerLost, PreconditionFailed, Unsupported
+from fastkv.codec import FrameFlag, Kind, Opcode, Status, encode_command
+from fastkv.errors import AnswerLost, Moved, PreconditionFailed, Unsupported
 from fastkv.wire.client import (
     RESERVE_CLIENT_ID,
     decode_write_result,
@@ -72,6 +73,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 4,096 bytes.
     * `InvalidDatabase`, if the cluster has no database `db`, or `Unsupported`, if it does not support databases yet.
     * `WrongType`, if a write needs a string and the key holds a Redis collection.
+    * `CrossSlot` or `Sharded`, if a sharded cluster cannot execute the call; see docs/scale-out.md.
     * `ClientClosed`, after `close`.
 
     Args:
@@ -92,7 +94,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         user: The user name, for password authentication.
         password: The password of `user`.
         token: An access token, instead of `user` and `password`.
-        follow_leader: If False, use only the given endpoints. This is for tools that inspect one node.
+        follow_leader: If False, use only the given endpoints, and so one shard. This is for tools that inspect a node.
         exactly_once: If True, open a session before the first write, so that a write whose response is lost can be
             resent and is applied only once. If False, such a write raises `OutcomeUnknown`.
         from_env: If True, take the endpoints, `db`, `tls`, `cert` and the credentials from the command line's
@@ -148,11 +150,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             db=db,
             client_id=RESERVE_CLIENT_ID if use_reserve else "",
         )
-        self._cluster = Cluster(parse_endpoints(endpoints), settings)
-        self._sessions = Sessions(self._cluster, max_in_flight) if exactly_once else None
-        writer = BatchWriter(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT)
-        self._puts = RequestCoalescer(self._cluster, writer)
-        self._gets = RequestCoalescer(self._cluster, BatchReader(self._cluster, Consistency.LINEARIZABLE))
+        self._router = Router(parse_endpoints(endpoints), settings, exactly_once=exactly_once)
+        self._cluster = self._router.seed.cluster
         self._feeds: set[ChangeFeed] = set()
 
     async def connect(self, timeout: float | None = None) -> None:  # noqa: ASYNC109
@@ -181,14 +180,10 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         Example:
             await kv.close()
         """
-        await self._cluster.close()
-        await self._puts.close()
-        await self._gets.close()
+        await self._router.close()
         for feed in list(self._feeds):
             await feed.end(ClientClosed())
         self._feeds.clear()
-        if self._sessions is not None:
-            await self._sessions.close()
 
     async def __aenter__(self) -> Self:
         try:
@@ -238,9 +233,9 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """
         encoded, data = key_bytes(key), text_bytes(value, "a value")
         if if_revision is None and ttl is None and lease is None and timeout is None:
-            coalesced = self._puts.join((encoded, data), len(data) <= SMALL_BYTES)
-            if coalesced is not None:
-                return unwrap_revision(await coalesced)
+            coalesced = self._router.route(encoded).puts.join((encoded, data), len(data) <= SMALL_BYTES)
+            if coalesced is not None and type(outcome := await coalesced) is not Moved:
+                return unwrap_revision(outcome)
         compare, expiry = check_if_revision(if_revision), lease_field(ttl, lease)
         reply = await self._write(Opcode.PUT, Kind.ENTRY_PUT, encoded, data, compare, timeout, expiry)
         if reply.status != Status.OK:
@@ -278,9 +273,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             print(written.keys, written.created)
         """
         values, expiry = normalize_pairs(items), lease_field(ttl, lease)
-        tally = WriteTally()
-        puts = BulkWriter(BatchWriter(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT, expiry))
-        await puts.execute(values, self._remaining_timeout(timeout), tally)
+        tally = await put_all(self._router, values, expiry, self._remaining_timeout(timeout))
         tally.finish()
         return Written(tally.done, tally.created, tally.revision)
 
@@ -312,10 +305,10 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """
         remaining_s, encoded = self._remaining_timeout(timeout), list(map(key_bytes, check_keys(keys)))
         if consistency == "linearizable" and 1 < len(encoded) <= MAX_ATOMIC_READ_KEYS:
-            items = await read_atomically(self._cluster, encoded, remaining_s())
+            items = await read_atomically(self._router, encoded, remaining_s())
             if items is not None:
                 return items
-        return await read_all(BatchReader(self._cluster, consistency_code(consistency)), encoded, remaining_s)
+        return await get_all(self._router, encoded, consistency_code(consistency), remaining_s)
 
     def _remaining_timeout(self, timeout_s: float | None) -> Callable[[], float | None]:
         """Return a function that yields the time left for a multi-request call, or None if it has no own timeout."""
@@ -400,10 +393,11 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     async def _delete_prefix(self, prefix: Text, timeout_s: float | None) -> int:
         remaining_s, (first, end) = self._remaining_timeout(timeout_s), prefix_range(prefix)
         try:
-            return await delete_range(self, first, end, remaining_s)
+            return await RangeDeletion(self._router, remaining_s).run(first, end)
         except Unsupported:
-            deletes = BulkWriter(BatchWriter(self._cluster, self._sessions, Opcode.DELETE, Kind.ENTRY_DELETE))
-            return await delete_individually(self, deletes, key_bytes(prefix, bound=True), remaining_s)
+            seed = self._router.seed
+            deletes = BulkWriter(BatchWriter(seed.cluster, seed.sessions, Opcode.DELETE, Kind.ENTRY_DELETE))
+            return await delete_individually(self.scan, deletes, key_bytes(prefix, bound=True), remaining_s)
 
     async def incr(
         self, key: Text, by: int = 1, *, ttl: Duration | None = None, timeout: float | None = None  # noqa: ASYNC109
@@ -528,10 +522,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         timeout_s: float | None,
         lease: int | None = None,
     ) -> Coroutine[Any, Any, Reply]:
-        if self._sessions is not None:
-            return self._sessions.write(opcode, kind, key, value, compare, timeout_s, lease)
-        command = encode_command(kind, key, value, compare=compare, lease=lease)
-        return self._cluster.request(opcode, command, writes=True, timeout_s=timeout_s)
+        return self._router.send(key, timeout_s, Route.write, opcode, kind, key, value, compare, lease)
 
     async def get(
         self,
@@ -565,14 +556,14 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """
         encoded = key_bytes(key)
         if consistency == "linearizable" and revision is None and timeout is None:
-            coalesced = self._gets.join(encoded)
-            if coalesced is not None:
-                return unwrap_item(await coalesced)
+            coalesced = self._router.route(encoded).gets.join(encoded)
+            if coalesced is not None and type(outcome := await coalesced) is not Moved:
+                return unwrap_item(outcome)
         request = encode_get(encoded, consistency_code(consistency))
         if revision is not None:
             past_revision(revision)
             request = encode_get_as_of(encoded, revision)
-        reply = await self._cluster.request(Opcode.GET, request, writes=False, timeout_s=timeout)
+        reply = await self._router.send(encoded, timeout, Route.read, Opcode.GET, request)
         return item_from_reply(encoded, reply)
 
     def scan(
@@ -619,7 +610,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """
         request = scan_request(prefix, start, end, limit, reverse, keys_only, consistency_code(consistency))
         request = replace(request, revision=past_revision(revision))
-        return Scan(self._cluster, request, limit, timeout, None if db is None else check_db(db))
+        return MergedScan(self._router, request, limit, timeout, None if db is None else check_db(db))
 
     def txn(self, *, timeout: float | None = None) -> AsyncTransaction:
         """Create a transaction that is committed at the end of its `async with` block.
@@ -667,12 +658,12 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             t.delete("b")
             print((await kv.commit(t)).revision)
         """
-        encoded = transaction.encode()
+        encoded, key = transaction.encode(), transaction._any_key
         if transaction.reads_only:
             command = encode_command(Kind.ENTRY_TXN, b"", encoded)
-            reply = await self._cluster.request(Opcode.TXN, command, writes=False, timeout_s=timeout)
+            reply = await self._router.send(key, timeout, Route.read, Opcode.TXN, command)
         else:
-            reply = await self._write(Opcode.TXN, Kind.ENTRY_TXN, b"", encoded, None, timeout)
+            reply = await self._router.send(key, timeout, Route.write, Opcode.TXN, Kind.ENTRY_TXN, b"", encoded)
         if reply.status != Status.OK:
             raise error_from_reply(reply)
         if reply.flags & FrameFlag.RESULT_DROPPED:
@@ -716,10 +707,10 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
                 async for change in changes:
                     print(change.kind, change.key, change.text)
         """
-        return Watch(ChangeFeed(self._cluster, watch_request(key, prefix, after, prev or former)), self._feeds)
+        return Watch(ChangeFeed(self._router, watch_request(key, prefix, after, prev or former)), self._feeds)
 
     def resume_inherited(self, watch: Watch) -> Watch:
         """Return a copy of a watch inherited from the parent process that resumes on this client. Internal."""
-        return Watch(watch.feed.copy(self._cluster), self._feeds)
+        return Watch(watch.feed.copy(self._router), self._feeds)
 
     go_on_with = resume_inherited       # the name in 0.2

@@ -8,18 +8,14 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from fastkv.client.batch_sender import DEFAULT_BATCH_SIZE, BatchReader, BatchWriter
 from fastkv.client.connection import Reply
 from fastkv.client.marshalling import key_bytes, revision_of, text_bytes
 from fastkv.client.results import Item, Pairs
-from fastkv.client.scan import PAGE_ITEMS
+from fastkv.client.scan import PAGE_ITEMS, Scan
 from fastkv.codec import FrameFlag, Status, encode_pairs, prefix_end
-from fastkv.errors import FastKVError, NotDone, OutcomeUnknown, PartlyDone
-
-if TYPE_CHECKING:
-    from fastkv.client.aio import AsyncClient
+from fastkv.errors import FastKVError, Moved, NotDone, OutcomeUnknown, PartlyDone
 
 WORKERS = 4
 """The number of concurrent batches per call."""
@@ -123,7 +119,7 @@ class BulkWriter:
         def on_outcome(number: int, outcome: Reply | FastKVError) -> None:
             if isinstance(outcome, FastKVError):
                 tally.failed[part[number][0]] = outcome
-                if isinstance(outcome, (NotDone, OutcomeUnknown)):
+                if isinstance(outcome, (NotDone, OutcomeUnknown)) and not isinstance(outcome, Moved):
                     self._stopped = outcome
             elif outcome.status == Status.OK:
                 tally.done += 1
@@ -184,7 +180,7 @@ async def read_all(reader: BatchReader, keys: list[bytes], remaining_s: Remainin
 
 
 async def delete_individually(
-    kv: AsyncClient, deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout
+    scan: Callable[..., Scan], deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout
 ) -> int:
     """Delete the existing keys with a prefix, one write per key, and return their number."""
     tally = WriteTally()
@@ -192,7 +188,7 @@ async def delete_individually(
     began_at: int | None = None
     while True:
         # Each page is a separate scan, so that no node has to keep a view open.
-        page = kv.scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=remaining_s())
+        page = scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=remaining_s())
         try:
             items = await page.next_page()
         except FastKVError as error:

@@ -22,7 +22,7 @@ import asyncio
 import contextlib
 import json
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from fastkv.client.addresses import Address
 from fastkv.client.backoff import Backoff
@@ -46,6 +46,7 @@ from fastkv.errors import (
     error_for,
 )
 from fastkv.net.happy_eyeballs import AllFailed
+from fastkv.shard_map import Shard
 from fastkv.wire.client import encode_get
 
 FOLLOW_UP_LINGER_S = 1.0
@@ -66,7 +67,7 @@ class Cluster:
     def __init__(self, endpoints: Sequence[Address], settings: Settings) -> None:
         self._settings = settings
         self._rng = random.Random()
-        self._endpoints = list(endpoints)
+        self.endpoints = list(endpoints)
         self._learned: list[Address] = []  # node addresses from the last STATUS response
         self._leader_address: Address | None = None
         self._avoided: Address | None = None  # the last node that failed or had no leader
@@ -81,6 +82,10 @@ class Cluster:
         self._unreachable: Unavailable | None = None  # why the last attempt to reach any node failed
         self._leader_search: asyncio.Task[None] | None = None
         self._bypass: Cluster | None = None  # carries only urgent requests
+        self._names: set[str] = set()  # of the clusters that it has reached: the endpoints may span shards
+        self.on_shards: Callable[[list[Shard]], object] = lambda shards: None
+        """Receives the shards that a node's status lists."""
+        self.on_unreachable: Callable[[], object] = lambda: None
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -139,7 +144,7 @@ class Cluster:
 
     def _prepare_bypass(self) -> Cluster:
         """Return the router of the second connection, updated with the nodes that this one knows."""
-        bypass = self._bypass = self._bypass or Cluster(self._endpoints, self._settings)
+        bypass = self._bypass = self._bypass or Cluster(self.endpoints, self._settings)
         bypass._learned = self._learned or bypass._learned
         bypass._leader_address = self._leader_address
         return bypass
@@ -256,6 +261,8 @@ class Cluster:
                 self._track_leadership(attempt)
                 if retry.is_final(attempt):
                     self._limiter.record_response()
+                    if retry.may_be_applied and attempt.status == Status.MOVED and len(self._names) > 1:
+                        raise retry.outcome(Unavailable("the retry has reached another shard"))
                     return attempt
                 retry.record_no_response(sent=attempt.status == Status.OUTCOME_UNKNOWN)
                 failure = error_for(attempt.status, attempt.body.decode(errors="replace"))
@@ -339,8 +346,8 @@ class Cluster:
     async def nodes(self) -> list[Address]:
         """Return the addresses of all nodes that this client may contact."""
         if not self._settings.follow_leader:
-            return self._endpoints
-        _, _, nodes = _parse_status(await self.request(Opcode.STATUS, b"", writes=False))
+            return self.endpoints
+        _, _, nodes, _ = _parse_status(await self.request(Opcode.STATUS, b"", writes=False))
         return nodes
 
     async def _connected(self, deadline: float) -> Connection:
@@ -372,6 +379,7 @@ class Cluster:
         try:
             self._adopt(self._owned(await self._dialer.first(candidates)))
         except AllFailed as failed:
+            self.on_unreachable()
             for error in failed.errors:
                 if isinstance(error, _PERMANENT_ERRORS):
                     return error
@@ -386,7 +394,7 @@ class Cluster:
     def _candidates(self) -> list[Address]:
         """Return the last known leader, then the endpoints, then the learned addresses, each group shuffled."""
         known = [] if self._leader_address is None else [self._leader_address]
-        known += self._rng.sample(self._endpoints, len(self._endpoints))
+        known += self._rng.sample(self.endpoints, len(self.endpoints))
         known += self._rng.sample(self._learned, len(self._learned))
         known.sort(key=lambda address: address == self._avoided)  # stable sort: the avoided node comes last
         return list(dict.fromkeys(known))
@@ -408,6 +416,7 @@ class Cluster:
         self._dial_backoff.reset()
         self._unreachable = None
         hello = connection.hello
+        self._names.add(hello.cluster)
         self._on_leader = hello.leader_id == hello.node_id
         self._leaderless = not hello.leader_id
         if before is not None and before is not connection:
@@ -425,7 +434,7 @@ class Cluster:
 
     def _silent(self, connection: Connection) -> bool:
         """Abandon a node that has answered no request for too long. Return False if no other node is known."""
-        known = {*self._endpoints, *self._learned}
+        known = {*self.endpoints, *self._learned}
         if known <= {connection.address}:
             return False
         self._avoided = connection.address
@@ -462,7 +471,8 @@ class Cluster:
     async def _move_to_leader(self, current: Connection) -> None:
         deadline = asyncio.get_running_loop().time() + self._settings.connect_timeout_s
         reply = await current.request(Opcode.STATUS, b"", deadline)
-        leader_id, leader, nodes = _parse_status(reply)
+        leader_id, leader, nodes, shards = _parse_status(reply)
+        self.on_shards(shards)
         self._learned = nodes
         if leader is None or current is not self._current:
             return
@@ -495,16 +505,17 @@ class Cluster:
             await asyncio.wait([connection.closed for connection in connections])
 
 
-def _parse_status(reply: Reply) -> tuple[str, Address | None, list[Address]]:
-    """Return the leader's ID, the leader's address (None without a leader) and all node addresses from STATUS."""
+def _parse_status(reply: Reply) -> tuple[str, Address | None, list[Address], list[Shard]]:
+    """Return the leader's ID, the leader's address (None without a leader), all node addresses and all shards."""
     if reply.status != Status.OK:
         raise error_for(reply.status, reply.body.decode(errors="replace"))
     try:
         status = json.loads(reply.body)
         nodes = [Address.parse(node["address"]) for node in status["nodes"].values()]
         leader = status["leader"]
+        shards = [Shard.from_json(each) for each in status.get("shards", ())]
         if leader is None:
-            return "", None, nodes
-        return leader["id"], Address.parse(leader["address"]), nodes
+            return "", None, nodes, shards
+        return leader["id"], Address.parse(leader["address"]), nodes, shards
     except (ValueError, LookupError, TypeError, AttributeError) as error:
         raise ProtocolError(f"invalid status response from the server: {error!r}") from None

@@ -55,7 +55,9 @@ STALL_THRESHOLD_S = 0.1
 """If a timer fires or a request is sent this late, this process itself was stalled."""
 SLOW_LINK_BYTES_PER_S = 1 << 20
 """The upload rate at which a large request must not make a node look unresponsive."""
-_WITHOUT_DATABASE = frozenset({Opcode.HELLO, Opcode.SESSION, Opcode.STATUS, Opcode.ADMIN, Opcode.LOG, Opcode.BACKUP})
+_WITHOUT_DATABASE = frozenset(
+    {Opcode.HELLO, Opcode.SESSION, Opcode.STATUS, Opcode.ADMIN, Opcode.LOG, Opcode.BACKUP, Opcode.SHARD}
+)
 """Requests that concern the whole cluster, and so work even if the client's database does not exist."""
 
 

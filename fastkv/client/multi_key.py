@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import pairwise
-from typing import TYPE_CHECKING
 
-from fastkv.client.cluster import Cluster
 from fastkv.client.marshalling import ITEMS, error_from_reply, number_of
 from fastkv.client.results import Item, Number
-from fastkv.codec import MAX_KEYS_PER_ENTRY, Kind, Opcode, Status, encode_command
-from fastkv.errors import FastKVError, PartlyDone, ProtocolError, TooLarge, Unsupported
+from fastkv.client.router import Route, Router
+from fastkv.client.scan import Scan, scan_request
+from fastkv.codec import MAX_KEYS_PER_ENTRY, Consistency, FrameFlag, Kind, Opcode, Status, encode_command
+from fastkv.errors import CrossSlot, FastKVError, PartlyDone, ProtocolError, TooLarge, Unsupported
+from fastkv.shard_map import slot_of, slot_of_range
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import decode_outcome, encode_reads
-
-if TYPE_CHECKING:
-    from fastkv.client.aio import AsyncClient
 
 MAX_ATOMIC_READ_KEYS = 1024
 """The maximum number of keys that `get_many` reads in one transaction."""
@@ -26,19 +24,22 @@ RemainingTimeout = Callable[[], float | None]
 """Returns the seconds left for the call's next request, or None for the client's default timeout."""
 
 
-async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: float | None) -> list[Item] | None:
+async def read_atomically(router: Router, keys: Sequence[bytes], timeout_s: float | None) -> list[Item] | None:
     """Read up to `MAX_ATOMIC_READ_KEYS` keys at one revision.
 
-    Returns None if the keys or the values are too large for one frame, or the cluster has no transactions yet.
+    Returns None if the keys or the values are too large for one frame, if the cluster has no transactions yet, or if it
+    is sharded and the keys are in several slots.
     """
+    if router.shards and len(set(map(slot_of, keys))) > 1:
+        return None
     command = encode_command(Kind.ENTRY_TXN, b"", encode_reads(keys))
     try:
-        reply = await cluster.request(Opcode.TXN, command, writes=False, timeout_s=timeout_s)
+        reply = await router.send(keys[0], timeout_s, Route.read, Opcode.TXN, command)
     except TooLarge:
         return None
     if reply.status != Status.OK:
         error = error_from_reply(reply)
-        if isinstance(error, (TooLarge, Unsupported)):
+        if isinstance(error, (TooLarge, Unsupported, CrossSlot)):
             return None
         raise error
     try:
@@ -51,42 +52,61 @@ async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: fl
         raise ProtocolError(f"invalid transaction response from the server: {error}") from None
 
 
-async def delete_range(
-    kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int = 0
-) -> Number:
-    """Delete the keys in [first, end) and return their number. An empty `end` means no upper bound.
+class RangeDeletion:
+    """One call that deletes a range, on as many shards and in as many chunks as that takes."""
 
-    A range that is too large for one command is split into chunks of `chunk_keys` (by default DELETE_CHUNK_KEYS), and
-    recursively into smaller ones. Raises PartlyDone if only some keys were deleted, and Unsupported if the cluster does
-    not support range deletes yet.
-    """
-    reply = await kv._write(Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, first, end, None, remaining_s())
-    if reply.status == Status.OK:
-        return number_of(reply)
-    if reply.status != Status.TOO_MANY_KEYS:
-        raise error_from_reply(reply)
-    deleted, revision, chunk_keys = 0, 0, chunk_keys or DELETE_CHUNK_KEYS
-    try:
-        for start, stop in pairwise([first, *await _split_keys(kv, first, end, remaining_s, chunk_keys), end]):
-            part = await delete_range(kv, start, stop, remaining_s, max(1, chunk_keys // 2))
-            deleted, revision = deleted + part, part.revision
-    except FastKVError as error:
-        deleted += error.done if isinstance(error, PartlyDone) else 0
-        if not deleted:
-            raise
-        raise PartlyDone(f"{deleted} deleted before an error: {error}", done=deleted) from error
-    total = Number(deleted)
-    total.revision = revision
-    return total
+    def __init__(self, router: Router, remaining_s: RemainingTimeout) -> None:
+        self._router, self._remaining_s = router, remaining_s
+        self._deleted = self._revision = 0
+        self._spans_shards = False
+
+    async def run(self, first: bytes, end: bytes) -> Number:
+        """Delete the keys in [first, end) and return their number. An empty `end` means no upper bound.
+
+        Raises PartlyDone if only some keys were deleted, and Unsupported if the cluster does not support range deletes
+        yet.
+        """
+        router = self._router
+        try:
+            if router.shards and slot_of_range(first, end) is None:
+                self._spans_shards = True
+            else:
+                await self._delete(router.route(first), first, end, DELETE_CHUNK_KEYS)
+            if self._spans_shards and router.follows:
+                await router.on_all(self._remaining_s(), lambda each: self._delete(each, first, end, DELETE_CHUNK_KEYS))
+        except FastKVError as error:
+            if not self._deleted:
+                raise
+            raise PartlyDone(f"{self._deleted} deleted before an error: {error}", done=self._deleted) from error
+        total = Number(self._deleted)
+        total.revision = self._revision
+        return total
+
+    async def _delete(self, route: Route, first: bytes, end: bytes, chunk_keys: int) -> None:
+        """Delete a range, or if that is too large for one command, its chunks, and recursively smaller ones."""
+        command = Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, first, end
+        if slot_of_range(first, end) is None:
+            reply = await route.write(self._remaining_s(), *command)
+        else:
+            reply = await self._router.send(first, self._remaining_s(), Route.write, *command)
+            route = self._router.route(first)
+        if reply.status == Status.OK:
+            count = number_of(reply)
+            self._deleted, self._revision = self._deleted + count, count.revision
+            self._spans_shards |= bool(reply.flags & FrameFlag.ONE_SHARD)
+        elif reply.status != Status.TOO_MANY_KEYS or not chunk_keys:
+            raise error_from_reply(reply)
+        else:
+            request = scan_request(None, first, end, None, False, True, Consistency.LINEARIZABLE)
+            bounds = await _split_keys(Scan(route.cluster, request, None, self._remaining_s()), chunk_keys)
+            for start, stop in pairwise([first, *bounds, end]):
+                await self._delete(route, start, stop, chunk_keys // 2)
 
 
-async def _split_keys(
-    kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int
-) -> list[bytes]:
+async def _split_keys(keys: Scan, chunk_keys: int) -> list[bytes]:
     """Return the keys that split a range into chunks of `chunk_keys` keys."""
     bounds = []
     left = chunk_keys
-    keys = kv.scan(start=first, end=end, keys_only=True, timeout=remaining_s())
     while page := await keys.next_page():
         while left < len(page):
             bounds.append(page[left].key)

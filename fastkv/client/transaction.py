@@ -96,12 +96,14 @@ class Steps:
         self._steps: list[Step] = []
         self._deferred: list[Deferred[Any]] = []
         self._written: set[bytes] = set()
+        self._key = b""     # of any step
         self._done = False
 
-    def _add(self, step: Step, read: Callable[[StepResult], T]) -> Deferred[T]:
+    def _add(self, step: Step, read: Callable[[StepResult], T], key: bytes) -> Deferred[T]:
         if self._done:
             raise RuntimeError("this transaction is already committed: create a new one")
         deferred = Deferred(read)
+        self._key = self._key or key
         self._steps.append(step)
         self._deferred.append(deferred)
         return deferred
@@ -119,7 +121,7 @@ class Steps:
         step = write_step(opcode, encoded, argument, lease_field(ttl, lease))
         if encoded in self._written:
             raise WrittenTwice(f"duplicate write of key {encoded!r}: a transaction may write a key only once")
-        deferred = self._add(step, read)
+        deferred = self._add(step, read, encoded)
         self._written.add(encoded)
         return deferred
 
@@ -189,7 +191,7 @@ class Steps:
     def _delete_prefix(self, prefix: Text) -> Deferred[int]:
         first, last = prefix_range(prefix)
         step = write_step(Opcode.DELETE_RANGE, first, last)
-        return self._add(step, lambda result: int.from_bytes(result.answer, "little"))
+        return self._add(step, lambda result: int.from_bytes(result.answer, "little"), first)
 
     def incr(
         self, key: Text, by: int = 1, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
@@ -271,7 +273,7 @@ class Steps:
         Example:
             stock = t.get("stock:7")
         """
-        return self._add(get_step(key_bytes(key)), _item_reader(key))
+        return self._add(get_step(key_bytes(key)), _item_reader(key), key_bytes(key))
 
     def scan(
         self,
@@ -312,7 +314,7 @@ class Steps:
             items = decode_scan_page(result.answer).items
             return [item_of(key, record, with_value=not keys_only) for key, record in items]
 
-        return self._add(scan_step(request), read)
+        return self._add(scan_step(request), read, first)
 
     def transaction(self, within: Transaction) -> Deferred[tuple[bool, list[Any]]]:
         """Add a nested transaction as a step.
@@ -330,7 +332,7 @@ class Steps:
             claimed = t.transaction(inner)
         """
         step = transaction_step(within._compares, within._steps, within.otherwise._steps)
-        return self._add(step, lambda result: within._read(result.answer))
+        return self._add(step, lambda result: within._read(result.answer), within._any_key)
 
     def _set_results(self, results: list[StepResult]) -> list[Any]:
         if len(self._deferred) != len(results):
@@ -432,6 +434,11 @@ class Transaction(Steps):
         if self._done:
             raise RuntimeError("this transaction is already committed: create a new one")
         self._compares.append(compare)
+
+    @property
+    def _any_key(self) -> bytes:
+        """A key that selects the shard; empty if there is none."""
+        return self._compares[0].key if self._compares else self._key or self.otherwise._key
 
     @property
     def decides(self) -> bool:

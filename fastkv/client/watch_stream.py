@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from fastkv.client.backoff import Backoff
-from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
 from fastkv.client.marshalling import error_from_reply, item_of, revision_of
 from fastkv.client.results import Change, ChangeKind, Item
+from fastkv.client.router import Router
 from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transport_errors import ConnectionLostError
 from fastkv.codec import Cause, Opcode, Status
@@ -45,11 +45,11 @@ _NOT_SERVING = frozenset(
 class ChangeFeed:
     """The changes after a revision, or from now on. `begin` starts fetching them; `end` must then be called."""
 
-    def __init__(self, cluster: Cluster, request: WatchRequest) -> None:
+    def __init__(self, router: Router, request: WatchRequest) -> None:
         self.revision = request.after
         """The revision up to which all changes have been consumed."""
         self.ended = False
-        self._cluster = cluster
+        self._router, self._route = router, router.route(request.start)
         self._request = request
         self._received_revision = request.after
         self._unread: deque[tuple[Change | None, int | None]] = deque()
@@ -106,8 +106,8 @@ class ChangeFeed:
         """Wait until the watch is established. Raises the errors of a read if that exceeds the client's timeout."""
         if self._response_count or self._over:
             return
-        until = self._cluster.deadline(None)
-        await self._cluster.connect()
+        until = self._route.cluster.deadline(None)
+        await self._route.cluster.connect()
         if self._task is None:
             self._task = asyncio.create_task(self._follow())
         try:
@@ -140,9 +140,9 @@ class ChangeFeed:
         if self._task is not None:
             await asyncio.wait((self._task,))
 
-    def copy(self, cluster: Cluster) -> ChangeFeed:
+    def copy(self, router: Router) -> ChangeFeed:
         """Return a copy for the client of a forked process. It has the buffered changes and resumes independently."""
-        feed = ChangeFeed(cluster, self._request._replace(after=self._received_revision))
+        feed = ChangeFeed(router, self._request._replace(after=self._received_revision))
         feed.revision, feed.ended, feed._failure = self.revision, self.ended, self._failure
         feed._unread.extend(self._unread)
         return feed
@@ -156,10 +156,13 @@ class ChangeFeed:
             while True:
                 await self._wanted.wait()
                 response_count = self._response_count
-                refused = await self._listen(await self._cluster.connected())
+                refused = await self._listen(await self._route.cluster.connected())
                 if refused is not None and refused.status in _NODE_SPECIFIC_STATUSES:
                     refused = await self._try_other_nodes(refused)
-                if refused is not None and refused.status not in _NOT_SERVING:
+                if refused is not None and refused.status == Status.MOVED and self._router.follows:
+                    # The new shard has the source's revisions and changes up to the split.
+                    await self._find_shard()
+                elif refused is not None and refused.status not in _NOT_SERVING:
                     raise error_from_reply(refused)
                 if self._response_count != response_count:
                     backoff.reset()
@@ -167,22 +170,27 @@ class ChangeFeed:
                 await asyncio.sleep(backoff.next_s())
                 if refused is not None:
                     with suppress(NotDone):     # a read makes the client switch to a working node
-                        await self._cluster.request(Opcode.GET, _PROBE_READ, writes=False)
+                        await self._route.cluster.request(Opcode.GET, _PROBE_READ, writes=False)
         except Exception as error:              # every exception must reach the consumers
             self._failure = error
             self._news.set()
+
+    async def _find_shard(self) -> None:
+        with suppress(NotDone):         # a watcher waits through an outage
+            await self._router.follow(self._request.start, self._route, self._route.cluster.deadline(None))
+        self._route = self._router.route(self._request.start)
 
     async def _try_other_nodes(self, refused: Reply) -> Reply | None:
         """Stream from another node until the current one can continue. Return the rejection if all nodes reject."""
         tried = {refused.connection.hello.node_id}
         until = revision_of(refused) if refused.status == Status.COMPACTED else None
-        deadline = self._cluster.deadline(None)
+        deadline = self._route.cluster.deadline(None)
         backoff = Backoff(random.Random())
         while True:
             silent = False
-            for address in await self._cluster.nodes():
+            for address in await self._route.cluster.nodes():
                 try:
-                    connection = await self._cluster.connected_to(address)
+                    connection = await self._route.cluster.connected_to(address)
                 except ConnectionRefusedError:
                     continue                    # a node that is down has lost its history too
                 except (OSError, FastKVError):

@@ -62,6 +62,7 @@ class Opcode(_Code):
     LEASES = 0x21
     COMPACT = 0x22
     ADVANCE_REVISION = 0x23
+    SHARD = 0x24
     RAFT = 0x40
     APPEND = 0x41
     FORWARD = 0x42
@@ -109,6 +110,8 @@ class Status(_Code):
     SHUTTING_DOWN = 24
     SESSION_EXPIRED = 25
     CORRUPT_STATE = 26
+    MOVED = 27
+    NO_SLOTS = 28
     TIMEOUT = 30
     CURSOR_EXPIRED = 31
     COMPACTED = 32
@@ -126,6 +129,8 @@ class Status(_Code):
     LEASE_EXISTS = 58
     KEY_REQUIRED = 59
     QUOTA_EXCEEDED = 60
+    CROSS_SLOT = 61
+    SHARDED = 62
 
 
 class Kind(_Code):
@@ -149,6 +154,8 @@ class Kind(_Code):
     ENTRY_COMPACT = 23
     ENTRY_ADVANCE_REVISION = 24
     ENTRY_EFFECTS = 25
+    ENTRY_SHARDS = 26
+    ENTRY_COPY = 27
 
 
 class FrameFlag(_Code):
@@ -159,6 +166,7 @@ class FrameFlag(_Code):
     FORWARDED = 0x02
     STALE = 0x04
     RESULT_DROPPED = 0x08
+    ONE_SHARD = 0x20
 
 
 class CommandFlag(_Code):

@@ -726,6 +726,16 @@ class BackupSettings:
 
 
 @dataclass(frozen=True, slots=True)
+class ShardSettings:
+    """How this node authenticates to the other [shards](scale-out.md)."""
+
+    user: str = setting("shards", Rule(str, "The user for requests to other shards. It needs the right `backup`."))
+    password_file: str = optional_path(
+        "A file with that user's password. It is read for each new connection. `off`: no credentials.", secret=True
+    )
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """The complete configuration of one node."""
 
@@ -743,6 +753,7 @@ class NodeConfig:
     tracing: TracingSettings = field(default_factory=TracingSettings)
     console: ConsoleSettings = field(default_factory=ConsoleSettings)
     backup: BackupSettings = field(default_factory=BackupSettings)
+    shards: ShardSettings = field(default_factory=ShardSettings)
 
     def section(self, name: str) -> Any:
         """Return the settings of one of `SECTIONS`."""
@@ -770,5 +781,6 @@ SECTIONS: dict[str, type] = {
     "tracing": TracingSettings,
     "console": ConsoleSettings,
     "backup": BackupSettings,
+    "shards": ShardSettings,
 }
 """The sections of the configuration file, in the order of docs/configuration.md."""

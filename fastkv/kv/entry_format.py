@@ -23,6 +23,8 @@ NAMES: dict[int, str] = {
     Kind.ENTRY_TIME: "time",
     Kind.ENTRY_RULES: "rules",
     Kind.ENTRY_EFFECTS: "effects",
+    Kind.ENTRY_SHARDS: "shards",
+    Kind.ENTRY_COPY: "copy",
 }
 
 

@@ -59,6 +59,7 @@ from fastkv.node.requests.sequencer import Sequencer
 from fastkv.node.requests.staleness import StalenessTracker
 from fastkv.node.requests.watches import WatchRegistry
 from fastkv.node.requests.write_path import WritePath
+from fastkv.node.shard_log import ShardLog
 from fastkv.node.status import NodeStatus, StatusBuilder
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.raft.messages import BUSY
@@ -156,9 +157,12 @@ class Node:
         self.batcher = WriteBatcher(raft, self.ingress, guard)
         sequencer = Sequencer(parameters, raft, machine, self.ingress)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard, sequencer)
+        self.shard = ShardLog(
+            raft, machine, self.time, guard, self._writes, self.entries, self._wake, lambda: self._request_now
+        )
         self._applier = Applier(
             raft, machine, self._writes, self.time, self._membership_committed, self._auth_changed,
-            lambda: self._installer.restarting,
+            self._shard_changed, lambda: self._installer.restarting,
         )  # fmt: skip
         engine = Engine(
             machine.table, value_limit_bytes=value_limit_bytes, client_limit_bytes=parameters.client_reply_bytes,
@@ -180,12 +184,15 @@ class Node:
             gossip=self._gossip, run=self.time.read_clocks().run,
         )  # fmt: skip
         self._admin = Admin(parameters, raft, machine, transport, guard)
+        self.admin_handlers, self.confirm = self._admin.handlers, self._reads.confirm
         machine.disk_reader.on_done = machine.history.wake = self._wake
         self._members = Members(
             parameters, raft, self._gossip, Membership.decode(machine.membership),
             on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
         )  # fmt: skip
-        self.versions = VersionTracker(parameters, raft, self._gossip, self._members, tuple(machine.own_limits))
+        self.versions = VersionTracker(
+            parameters, raft, self._gossip, self._members, tuple(machine.own_limits), self.shard.is_splitting
+        )
         self._address_updater = AddressUpdater(parameters, raft, self._gossip, transport)
         self.ingress.newest_version = self.versions.newest
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
@@ -665,6 +672,15 @@ class Node:
         self._membership_committed()
         self.commands.installed()
         self._auth_changed()
+        self._shard_changed()
+
+    def _shard_changed(self) -> None:
+        was_standby = self.time.is_standby
+        self.shard.changed()
+        if self.time.is_standby and not was_standby:        # a new member has admitted reads before its snapshot
+            self._reads.refuse_all(Status.NO_LEADER)
+        self.watches.end_moved()
+        self._command_leader.slots_changed()
         self._wake()
 
     def _auth_changed(self) -> None:
@@ -737,7 +753,7 @@ class Node:
         return self.raft.membership.get(node_id)
 
     def entries(self, first: int, limit_bytes: int, limit: int) -> list[Segment]:
-        """Return log entries from index `first` on, for inspection."""
+        """Return log entries from index `first` on."""
         found: list[Segment] = []
         # A slice is either on disk or in memory, so a page may need several.
         while limit > 0 and limit_bytes > 0 and (segments := self.raft.log.slice(first, limit_bytes, limit)):

@@ -77,7 +77,9 @@ def _check_no_other_cluster(config: NodeConfig) -> None:
     siblings = [_identify(path) for path in _directories(cluster.data_dir) if _is_data_directory(path)]
     if any(found.node_id in cluster.nodes for found in siblings):
         return
-    conflicting = [found for found in siblings if found.cluster == cluster.name or len(cluster.nodes) == 1]
+    is_local_shard = cluster.name.startswith("shard-") and (cluster.data_dir / f"{cluster.name}.yaml").exists()
+    is_alone = len(cluster.nodes) == 1 and not is_local_shard       # `cluster up --shards` shares a directory
+    conflicting = [found for found in siblings if found.cluster == cluster.name or is_alone]
     if conflicting:
         found = conflicting[0]
         raise DataElsewhere(

@@ -61,7 +61,7 @@ class Replay:
         """Apply entries up to a revision. Raises RestoreRefused if it is in the middle of an entry."""
         machine = self._machine
         # Only an entry of Redis commands can add more than one to the revision.
-        has_effects = any(entry.kind == Kind.ENTRY_EFFECTS for entry in segment.batch.entries())
+        has_effects = any(entry.kind in (Kind.ENTRY_EFFECTS, Kind.ENTRY_COPY) for entry in segment.batch.entries())
         while machine.applied_index < segment.last_index and (before := machine.revision) != revision:
             count = 1 if has_effects else revision - before
             self._apply_some(segment, min(segment.last_index, machine.applied_index + count))

@@ -46,6 +46,7 @@ from fastkv.offline.etcd_source import EtcdSource
 from fastkv.offline.pipe import Pipe
 from fastkv.offline.postgres_source import PostgresSource, open_source
 from fastkv.offline.replay import Replay
+from fastkv.offline.shard_restore import mark_restored
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
 from fastkv.raft_log_types import Segment
@@ -54,6 +55,7 @@ from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file
+from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
 from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, reserve_lock_file, set_meta
@@ -108,6 +110,8 @@ class RestorePlan:
     """The default is BUMP, except that an etcd snapshot keeps its revision."""
     keep_name: bool = False
     from_cluster: str = ""
+    standby: bool = False
+    """Whether the new cluster continues the log of a shard that is splitting. It keeps the revision."""
 
 
 def restore(
@@ -133,6 +137,12 @@ def restore(
         with _new_directory(plan.config) as directory:
             _create_store(plan, source, directory.store_path, stage)
             return _finish_directory(plan, source, directory, stage)
+
+
+def is_restored_as(config: NodeConfig) -> bool:
+    """Return whether a restore has already created this node's data directory."""
+    identity = read_identity(path) if (path := config.data_dir / IDENTITY_FILE).exists() else {}
+    return identity.get("cluster") == config.cluster.name and bool(identity.get("restored"))
 
 
 def _restore_pipe(plan: RestorePlan, pipe: Pipe, stage: Stage) -> dict[str, Any]:
@@ -209,6 +219,8 @@ def _check_source(plan: RestorePlan, source: Source) -> None:
         raise RestoreRefused(f"{plan.file} has its own log: an archive can only be applied to a backup")
     if isinstance(source, PostgresSource) and plan.archive is not None:
         raise RestoreRefused(f"an archive continues a backup, and cannot be applied to {plan.file}")
+    if plan.standby and not isinstance(source, Backup):
+        raise RestoreRefused(f"--standby needs a backup, which {plan.file} is not: run `fastkv snapshot save`")
     if plan.from_cluster and old != plan.from_cluster:
         raise RestoreRefused(f"{plan.file} {what} of cluster {old!r}, not of {plan.from_cluster!r}")
     if plan.keep_name and old != new:
@@ -262,7 +274,9 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
     members = _restored_membership(plan, meta)
     index, revision = meta.applied_index, meta.revision
     bump = BUMP if plan.bump is None else plan.bump
-    revision_bump = 0 if plan.bump is None and isinstance(source, EtcdSource) else bump
+    revision_bump = 0 if plan.standby or (plan.bump is None and isinstance(source, EtcdSource)) else bump
+    if (shard := mark_restored(store, cluster, index if plan.standby else 0)) is not None:
+        details["shard"] = {"name": shard.own.name, "slots": shard.own.slots_text, "standby": plan.standby}
     meta = replace(meta, applied_index=index + bump, revision=revision + revision_bump, membership=members.encode())
     set_meta(store, meta, encode_identity(cluster, node_id))
     keys = count_user_keys(meta, read_key_counts(store / DATA_FILE))
@@ -324,7 +338,7 @@ def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
     members = replace(initial_membership(cluster), removed=previous.without(previous.members).removed)
     # Older releases cannot read the records of these versions. Below them, all releases must restore alike.
     if previous.version >= LEASE_OWNER_MIN_VERSION:
-        members = replace(members, version=previous.version)
+        members = replace(members, version=previous.version, limits=previous.limits if plan.standby else ())
     check_version_supported(members, cluster.protocol_version, str(plan.file))
     return members
 

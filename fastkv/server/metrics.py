@@ -25,6 +25,7 @@ from fastkv.node.cluster.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
 from fastkv.server.peer_link import PeerTraffic
 from fastkv.server.process_metrics import ProcessMetrics
+from fastkv.server.shard_metrics import ShardStats
 from fastkv.server.stall_monitor import STALL_BOUNDS_S
 from fastkv.service.request_metrics import Distribution, Requests
 from fastkv.version import __version__
@@ -88,6 +89,7 @@ class NodeStats:
     defragmentations: int = 0
     memory_budget_bytes: int = 0
     clients_evicted: int = 0
+    shards: ShardStats = field(default_factory=ShardStats)
     connections_available: Mapping[str, int] = field(default_factory=dict)
     connections_refused: Mapping[str, int] = field(default_factory=dict)
 
@@ -121,6 +123,7 @@ class NodeMetrics(Collector):
         yield from _space(stats)
         yield from _expiry_and_history(stats.node)
         yield from _apis(stats, self._requests)
+        yield from _shards(stats.shards)
         labels = ("version", "python")
         build = GaugeMetricFamily(f"{PREFIX}_build_info", "fastkv and Python versions; always 1.", labels=labels)
         build.add_metric((__version__, platform.python_version()), 1)
@@ -263,6 +266,15 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     for op, duration in sorted(durations.items()):
         latency.add_metric((op,), duration.buckets(), duration.total)
     yield latency
+
+
+def _shards(stats: ShardStats) -> Iterator[Metric]:
+    yield _gauge("shard_slots", "Hash slots that this shard owns; 0 in an ordinary cluster.", stats.slots)
+    yield _gauge("shards_unreachable", "Other shards that this node cannot reach.", stats.unreachable)
+    yield _gauge("shard_splitting", "1 from the beginning of a split to the end of its sweep.", stats.splitting)
+    yield _gauge("shard_split_stalled", "1 while moved slots wait, or a replay or sweep fails.", stats.stalled)
+    yield _gauge("shard_users_outdated", "1 if the first shard has other users or roles.", stats.has_outdated_users)
+    yield _counter("shard_messages_lost", "Messages that may not have reached another shard.", stats.lost_messages)
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:

@@ -73,8 +73,20 @@ class Reclaimer:
         self._running: asyncio.Task[Defragmented] | None = None
         self._is_requested = False
         """Whether a user waits for the running defragmentation."""
+        self._has_split = False
+        """Whether the shard has given up keys since the last defragmentation. That frees only half of the file."""
+        node.shard.on_change.append(self._note_sweep)
+        self._note_sweep()
         self.count = 0
         """The number of completed defragmentations."""
+
+    @property
+    def _is_sweeping(self) -> bool:
+        slots = self._machine.table.slots
+        return slots is not None and slots.record.sweeping
+
+    def _note_sweep(self) -> None:
+        self._has_split |= self._is_sweeping
 
     def start(self) -> None:
         """Start the periodic checks."""
@@ -110,6 +122,7 @@ class Reclaimer:
         # Checkpoints copy the pages that they change, so a busy store needs free pages.
         working_bytes = 0 if is_full else 3 * max(nbytes for _, nbytes in self._recent)
         is_wasteful = self._store.bytes_on_disk > 2 * self.needed_bytes + working_bytes + MIN_GAIN_BYTES
+        is_wasteful |= self._has_split and not self._is_sweeping
         may_retry = time.monotonic() >= self._retry_at or 2 * self._record_bytes < self._failed_bytes
         if self._automatic and is_wasteful and may_retry and not self._node.alarm:
             self._start()
@@ -135,6 +148,7 @@ class Reclaimer:
             log.warning("%s", error, exc_info=None if isinstance(error, FastKVError) else error)
         else:
             self.count, self._retry_s = self.count + 1, 0.0
+            self._has_split = self._is_sweeping
             log.info("defragmented the store from %(bytes_before)d to %(bytes_after)d bytes", task.result())
 
     async def _defragment(self) -> Defragmented:

@@ -34,7 +34,7 @@ from fastkv.logging_setup import flush_logs, lost_lines, set_node_context, setup
 from fastkv.node import Addresses, Transport
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import LEADER
-from fastkv.server import fd_limit, malloc_tuning, reserved_memory, signals, systemd
+from fastkv.server import fd_limit, malloc_tuning, reserved_memory, shard_metrics, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
 from fastkv.server.client_memory import ClientMemory
@@ -50,6 +50,7 @@ from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.scheduler import Scheduler
+from fastkv.server.shard_link import ShardLink
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
 from fastkv.service.diagnostics import latency
@@ -205,7 +206,10 @@ class Runtime:
             tls_problems=lambda: self.links.tls_problems,
             archive=parts.archive,
         )
-        self.service = NodeService(config, self.node, sources, self.links, encryption, self._reclaimer.defragment)
+        self.service = NodeService(
+            config, self.node, sources, self.links, encryption, self._reclaimer.defragment,
+            connect=partial(ShardLink, config),
+        )  # fmt: skip
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
         self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
@@ -291,6 +295,7 @@ class Runtime:
         """Complete pending requests, close the sockets, sync the log, and close the data files."""
         self._scheduler.ticker.stop()
         self._disk.close()
+        self.service.shards.stop()
         self.node.stop()
         self._history_transfer.stop()
         await self._reclaimer.close()
@@ -478,6 +483,7 @@ class Runtime:
             peer_round_trip_seconds=self.links.round_trips_s,
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},
             stall_seconds=self._stall_monitor.stalls,
+            shards=shard_metrics.collect(self.service.shards),
             log_lines_lost=lost_lines(),
             pops_returned=self.node.pop_recovery.returned_count,
             certificate_expires_at=self._encryption.ports.expires_at if self._encryption else 0.0,

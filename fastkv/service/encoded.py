@@ -190,7 +190,12 @@ class EncodedService:
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once this node has applied all previously acknowledged writes. The errors are those of `read`."""
-        self.after_read_index(lambda: deliver(Status.OK, 0, 0, b""), deliver)
+        if refusal := self._node.ingress.refuse_reads:
+            deliver(refusal, 0, 0, status_message(refusal))
+        else:
+            self._node.confirm(
+                lambda: deliver(Status.OK, 0, 0, b""), lambda status: deliver(status, 0, 0, status_message(status))
+            )
 
     def confirm_permissions(self, deliver: Deliver) -> None:
         """Deliver OK once this node has applied every acknowledged change of users, roles and tokens.

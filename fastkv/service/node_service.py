@@ -32,6 +32,8 @@ from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.scans import ScanService
+from fastkv.service.shards.remote import Connect
+from fastkv.service.shards.service import ShardService
 from fastkv.service.status_reports import StatusReports, StatusSources
 from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
 from fastkv.wire.peer import encode_publish
@@ -52,6 +54,8 @@ class NodeService:
         links: Links,
         encryption: NodeTls | None = None,
         defragment: Defragment | None = None,
+        *,
+        connect: Connect,
     ) -> None:
         self.config, self._node, self._links = config, node, links
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
@@ -83,7 +87,8 @@ class NodeService:
         self.authenticator.on_revoked.append(encoded.drop_sink)
         self.diagnostics = reports.Diagnostics(config, node, self.peers)
         self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
-        self.reports = StatusReports(config, node, sources, encryption, self.diagnostics)
+        self.shards = ShardService(config, node, encoded, self.commands, self.peers.spawn, connect, self._on_relayed)
+        self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 
     def _set_rate_limits(self) -> None:
         values = self.diagnostics.settings.values
@@ -149,7 +154,7 @@ class NodeService:
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages. A publisher that waits avoids losing the next."""
-        return self._links.is_draining()
+        return self._links.is_draining() or (bool(self.shards.topology.remotes) and self.shards.topology.is_congested)
 
     def receive_published(self, channel: bytes, message: bytes, after_index: int, *, sharded: bool = False) -> None:
         """Pass a peer's message to `on_published`, once this node has the current permissions and that entry."""
@@ -158,6 +163,11 @@ class NodeService:
             return
         deliver = partial(self.on_published, channel, message, sharded)
         self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
+
+    def _on_relayed(self, channel: bytes, message: bytes) -> None:
+        if channel not in self.internal_channels:
+            self.publish(channel, message)
+            self.receive_published(channel, message, 0)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
@@ -169,7 +179,7 @@ class NodeService:
         if action == "members":
             self._node.admin(request, deliver)
             return
-        if action not in UNAUDITED:
+        if action not in UNAUDITED and (action, request.get("action")) != ("shard", "progress"):
             deliver = audited(caller, request, deliver)
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:

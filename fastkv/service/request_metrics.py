@@ -46,6 +46,7 @@ _OPS: dict[int, str] = {
     Opcode.BACKUP: "backup",
     Opcode.WATCH: "watch",
     Opcode.LEASES: "leases",
+    Opcode.SHARD: "shard",
 }
 _CODES = {int(status): status.name for status in Status}
 _UNSOLICITED = frozenset({Opcode.GOODBYE})

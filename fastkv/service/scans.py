@@ -7,20 +7,23 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from fastkv._core.codes import Consistency, Status
+from fastkv._core.codes import Consistency, FrameFlag, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.operations import KeyAccess
+from fastkv._core.state.shards.slots import moved_message
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.views.range_view import RangeView
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
+from fastkv.kv.scanner import Page
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.encoded import Deliver, EncodedService, may_read
 from fastkv.service.principal import Caller
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
+from fastkv.shard_map import slot_of_range
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
 
 EXPIRY_POLL_S = 0.002
@@ -127,8 +130,29 @@ class ScanService:
         except FutureRevision as error:
             deliver(Status.FUTURE_REVISION, 0, error.revision, b"")
         else:
+            self._deliver_page(request, db, page, deliver)
+
+    def _deliver_page(self, request: ScanRequest, db: int, page: Page, deliver: Deliver) -> None:
+        """Deliver a page without the keys of other shards."""
+        slots, flags, items, count = self._node.machine.table.slots, 0, page.items, page.count
+        if slots is not None and slots.is_restored:
+            deliver(Status.NO_SLOTS, 0, 0, status_message(Status.NO_SLOTS))
+            return
+        if slots is not None and slots.is_partial:
+            slot = slot_of_range(request.start, request.end)
+            if slot is not None and not request.cursor and not slots.serves(request.start):
+                deliver(Status.MOVED, 0, 0, moved_message(slot))
+                return
+            if slot is None and page.revision < slots.revision:
+                deliver(Status.CURSOR_EXPIRED, 0, 0, b"the shard has split since that revision; restart the scan")
+                return
+            if slot is None:
+                flags, (items, count) = FrameFlag.ONE_SHARD, slots.filter_items(items)
+        if count or not page.cursor:
             cursor = tag_cursor(self._config.node_id, page.cursor)
-            deliver(Status.OK, 0, 0, encode_scan_page(page.revision, page.count, cursor, page.items))
+            deliver(Status.OK, flags, 0, encode_scan_page(page.revision, count, cursor, items))
+        else:       # only the last page may be empty
+            asyncio.get_running_loop().call_soon(self._serve_scan, replace(request, cursor=page.cursor), db, deliver)
 
     def confirm_range(
         self,

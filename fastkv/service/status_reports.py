@@ -14,6 +14,7 @@ from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, pa
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.diagnostics.reports import Diagnostics
 from fastkv.service.maintenance import describe_quotas, quota_problems
+from fastkv.service.shards.service import ShardService
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
 from fastkv.wire.members import ClusterStatus, NodeInfo
@@ -45,10 +46,10 @@ class StatusReports:
 
     def __init__(
         self, config: NodeConfig, node: Node, sources: StatusSources, encryption: NodeTls | None,
-        diagnostics: Diagnostics,
+        diagnostics: Diagnostics, shards: ShardService,
     ) -> None:  # fmt: skip
         self._config, self._node, self._sources, self._encryption = config, node, sources, encryption
-        self._diagnostics = diagnostics
+        self._diagnostics, self._shards = diagnostics, shards
         self.metrics = sources.metrics
 
     def leader(self) -> tuple[str, str]:
@@ -97,6 +98,7 @@ class StatusReports:
             "leader": {"id": leader, "address": address} if leader else None,
             "health": self.health(),
             "time_lag_ms": self._node.time.recorded_lag_ms,
+            **({"shards": shards} if (shards := self._shards.summarize()) else {}),
         }
 
     def health(self) -> dict[str, Any]:
@@ -132,7 +134,7 @@ class StatusReports:
         storage_problems += [*quota_problems(node), _inaccessible_databases(node)]
         tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
         peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
-        peer_problems += [*node.one_way_links.values(), node.readiness.problem]
+        peer_problems += [*node.one_way_links.values(), node.readiness.problem, *self._shards.problems()]
         return [node.alarm, *peer_problems, *storage_problems, *self._diagnostics.client_problems()]
 
     def tls_failures(self) -> list[str]:
@@ -178,6 +180,7 @@ class StatusReports:
             "console_writes": console.enabled and console.writes,
             "health": self.health(),
             "space": describe_quotas(self._node.status()),
+            "shards": self._shards.summarize(),
             **self._sources.overview(),
         }
 

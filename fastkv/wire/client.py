@@ -10,6 +10,7 @@ Reserved bits of a response are ignored.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from fastkv.codec import HELLO_RESTORED_MIN_VERSION, Consistency, ScanFlag
@@ -339,6 +340,17 @@ def decode_scan_page(body: bytes) -> ScanPage:
         items.append((key, Record(mod_revision, create_revision, version, lease, reader.span(value_bytes))))
     reader.finish()
     return ScanPage(revision, items, cursor)
+
+
+def split_scan_page(body: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the key and the encoding of each item in a SCAN response. Raises ValueError if it is truncated."""
+    reader = _Reader(body)
+    _, count, cursor_bytes, _ = reader.fields(_SCAN_REPLY)
+    reader.span(cursor_bytes)
+    for _ in range(count):
+        key_bytes, _, value_bytes = head = reader.fields(_SCAN_ITEM)
+        rest = reader.span(RECORD_HEADER.size + key_bytes + value_bytes)
+        yield rest[RECORD_HEADER.size : RECORD_HEADER.size + key_bytes], _SCAN_ITEM.pack(*head) + rest
 
 
 def encode_log_request(first: int, limit: int) -> bytes:

@@ -9,6 +9,9 @@ from click.testing import CliRunner, Result
 
 from fastkv.cli import cli
 
+WITH_ADDRESS_ARGUMENTS = {("shard", "init"), ("shard", "restore"), ("shard", "split", "finish")}
+"""The commands that connect without --endpoints."""
+
 
 def run(*arguments: str, stdin: bytes | None = None, env: dict[str, str] | None = None) -> Result:
     return CliRunner().invoke(cli, arguments, input=stdin, env=env, prog_name="fastkv")

@@ -11,7 +11,7 @@ from cryptography import x509
 
 from fastkv.cli import cli
 from fastkv.testing import TemporaryCluster
-from tests.cli.in_process import every_command, run
+from tests.cli.in_process import WITH_ADDRESS_ARGUMENTS, every_command, run
 
 VARIABLES = {"--db": "FASTKV_DB", "--endpoints": "FASTKV_ENDPOINTS", "--ca": "FASTKV_CA", "--cert": "FASTKV_CERT"}
 
@@ -32,7 +32,7 @@ def test_no_option_ignores_its_variable():
     for path in every_command():
         command = reduce(lambda group, name: group.get_command(click.Context(group), name), path, cli)
         found = {option.opts[0]: option.envvar for option in command.params if option.opts[0] in VARIABLES}
-        assert ("--ca" in found) == ("--endpoints" in found), path
+        assert ("--ca" in found) == ("--endpoints" in found or path in WITH_ADDRESS_ARGUMENTS), path
         if path == ("repair",):     # here the option asks for a change of the membership
             assert found.pop("--endpoints") is None
         assert found.items() <= VARIABLES.items(), path

@@ -6,7 +6,7 @@ import click
 import pytest
 
 from fastkv.cli import cli
-from tests.cli.in_process import every_command, run
+from tests.cli.in_process import WITH_ADDRESS_ARGUMENTS, every_command, run
 
 WITHOUT_A_CLUSTER = {
     "serve", "cluster up", "cluster stop", "chaos", "check", "repair", "config", "snapshot status", "snapshot restore",
@@ -33,7 +33,7 @@ def test_every_command_takes_json_and_client_commands_take_endpoints(command: tu
     if "COMMAND [ARGS]" in result.stdout:
         return
     assert ("--json" in result.stdout) == (command[0] not in NO_ANSWER)
-    if " ".join(command) not in WITHOUT_A_CLUSTER and command[0] not in WITHOUT_A_CLUSTER:
+    if not {" ".join(command), command[0]} & WITHOUT_A_CLUSTER and command not in WITH_ADDRESS_ARGUMENTS:
         assert "--endpoints" in result.stdout
         assert "FASTKV_ENDPOINTS" in result.stdout
 

@@ -158,7 +158,7 @@ async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again(nod
         assert len(await asyncio.gather(*puts[3::2])) == 4
         await node.until_received(Opcode.PUT, 16)      # those four, and the first one
         puts[1].cancel()                # while it is tried again and again
-        await kv._puts.close()        # nobody goes on with it
+        await kv._router.seed.puts.close()        # nobody goes on with it
         again = {request.key for request in node.received(Opcode.PUT)[11:]}
         assert again == {b"k1", b"k3", b"k5", b"k7", b"k9"}
 

@@ -14,6 +14,7 @@ from fastkv.client import AsyncClient
 from fastkv.client.addresses import parse_endpoints
 from fastkv.client.cluster import Cluster
 from fastkv.client.request_watchdog import RequestWatchdog
+from fastkv.client.router import Route
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
 from fastkv.wire.client import encode_get
@@ -35,9 +36,9 @@ def client(*nodes: Relay, limit_s: float = 3600.0) -> Cluster:
 async def connected_to(node: Relay, *others: Relay, limit_s: float = 3600.0) -> Cluster:
     """A client of all, which is connected to the first one."""
     cluster = client(node, *others, limit_s=limit_s)
-    cluster._endpoints = cluster._endpoints[:1]
+    cluster.endpoints = cluster.endpoints[:1]
     await cluster.connect()
-    cluster._endpoints = parse_endpoints([each.address for each in (node, *others)])
+    cluster.endpoints = parse_endpoints([each.address for each in (node, *others)])
     return cluster
 
 
@@ -73,7 +74,7 @@ async def test_a_write_of_a_session_is_sent_to_another_node_and_done_once(first:
     cluster = await connected_to(first, second)
     first.on[Opcode.PUT] = Request.execute
     kv = AsyncClient(first.address)
-    kv._cluster, kv._sessions = cluster, Sessions(cluster)
+    kv._router.seed = Route(cluster, Sessions(cluster))
     write = asyncio.ensure_future(kv.put("k", "v"))
     await enough(cluster, first, Opcode.PUT)
     assert await write == first.base + 1

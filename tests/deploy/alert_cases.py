@@ -285,4 +285,16 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
         Quiet("9m", {on("fastkv_process_open_fds", "n1"): "700+0x9", on("fastkv_process_max_fds", "n1"): "1000+0x9"}),
     ],
+    "FastkvShardUnreachable": [
+        Fires("4m", {on("fastkv_shards_unreachable", "n1"): "1+0x9"}, {HEAD: "n1 cannot reach another shard"}),
+        Quiet("4m", {on("fastkv_shards_unreachable", "n1"): "0 0 0 0 1 0"}),
+    ],
+    "FastkvShardUsersOutdated": [
+        Fires("4m", {on("fastkv_shard_users_outdated", "n1"): "1+0x9"}, {HEAD: "n1 has outdated users and roles"}),
+        Quiet("4m", {on("fastkv_shard_users_outdated", "n1"): "0 0 0 0 1 0"}),
+    ],
+    "FastkvSplitStalled": [
+        Fires("4m", {on("fastkv_shard_split_stalled", "n1"): "1+0x9"}, {HEAD: "n1 cannot continue its split"}),
+        Quiet("4m", {on("fastkv_shard_split_stalled", "n1"): "0 0 0 0 1 0"}),
+    ],
 }

@@ -34,7 +34,7 @@ class Release(NamedTuple):
     """Its newest protocol version."""
 
 
-RELEASES = {"0.2.0": Release("d3a7bfe", 5), "0.3.0": Release("2ca8a69c", 8)}
+RELEASES = {"0.2.0": Release("d3a7bfe", 5), "0.3.0": Release("2ca8a69c", 8), "0.4.0": Release("b2c1df73", 9)}
 
 
 @pytest.fixture(params=RELEASES)

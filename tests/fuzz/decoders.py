@@ -61,12 +61,13 @@ from fastkv.offline import backup_files
 from fastkv.raft import Member, Membership, Message, messages
 from fastkv.service.authentication import split_credentials
 from fastkv.service.scan_forwarding import split_cursor, tag_cursor
+from fastkv.shard_map import Endpoints, Shard, ShardRecord, Split
 from fastkv.storage.backup_format import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.portable_backup import read_content, read_exactly
 from fastkv.storage.wal import format as wal
-from fastkv.wire import backup, client, counter, peer, peer_requests, transactions, watches
+from fastkv.wire import backup, client, counter, peer, peer_requests, shards, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
 from fastkv.wire.peer_requests import SubscriberCount
 from tests.fuzz import connections, redis_decoders
@@ -380,7 +381,13 @@ CLIENT_REQUESTS = {
     ),
     "http cursor": Decoder(decode_cursor, [Range(b"a", b"z", False, True, 1).encode_cursor(b"cursor").encode()]),
 }
+SHARD = Shard("a", 0b1011, 2, (Endpoints("node-1", "a:1", "a:2", "a:3"),))
 PEER_MESSAGES = {
+    "relayed messages": Decoder(lambda data: list(shards.decode_messages(data)), [shards.encode_message(b"c", b"m")]),
+    "entries of a source": Decoder(shards.Entries.decode, [shards.Entries(9, 8, 7, 6, 1, b"entry").encode()]),
+    "shard description": Decoder(shards.Description.decode, [
+        shards.Description("", SHARD, ShardRecord("d", "a", SHARD, (), Split(1, 9)), 1, "", [], "", [], "").encode()
+    ]),
     "append": Decoder(
         lambda data: peer.decode_append("node-1", "node-2", data), [body_of(peer.encode_message(APPEND))]
     ),

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 PROMISED = {
     "server_ready": "gauge",
+    "shard_slots": "gauge",
+    "shards_unreachable": "gauge",
+    "shard_splitting": "gauge",
+    "shard_split_stalled": "gauge",
+    "shard_users_outdated": "gauge",
+    "shard_messages_lost_total": "counter",
     "peer_link_one_way": "gauge",
     "server_has_leader": "gauge",
     "server_is_leader": "gauge",

@@ -39,10 +39,10 @@ def emptied(monkeypatch):
         fits = budget.usage.free_bytes >= reclaimer.SPARE_BYTES and not (failures and failures.pop())
         return SimpleNamespace(failure=None if fits else OSError(errno.ENOSPC, "full"), is_verified=True)
 
-    table = SimpleNamespace(usage=SimpleNamespace(live_bytes=0, garbage_bytes=0), key_count=0)
+    table = SimpleNamespace(usage=SimpleNamespace(live_bytes=0, garbage_bytes=0), key_count=0, slots=None)
     machine = Mock(table=table, applied_index=1, checkpointer=Mock(unstored_bytes=0, flush=lambda done: done(None)))
     store = Mock(bytes_on_disk=100 * MIB, used_bytes=0, system_bytes=0, released_bytes=0, start_copy=start_copy)
-    node = SimpleNamespace(disk_full=True, disk_budget=budget, alarm="")
+    node = SimpleNamespace(disk_full=True, disk_budget=budget, alarm="", shard=Mock())
     space = Reclaimer(node, machine, store, Mock(written_bytes=0), automatic=True, on_fatal=pytest.fail)
     return space, failures
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import NodeConfig
-from fastkv.config.settings import Limits
+from fastkv.config.settings import ClusterSettings, Limits
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
@@ -24,6 +24,7 @@ from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore
 from tests.sim.oracle import Oracle
 from tests.sim.plan import Feature
+from tests.sim.shard_link import ShardLink
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -174,8 +175,8 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     """Build the layers above a node. Call it on the process's event loop."""
     plan = process.world.plan
     limits = Limits(request_timeout_ms=4 * plan.patience * plan.election_us // MS, memory_bytes=1 << 30)
-    config = NodeConfig(process.node_id, limits=limits)
-    service = NodeService(config, process.node, StatusSources(), process.links)
+    config = NodeConfig(process.node_id, ClusterSettings(name=process.world.name), limits=limits)
+    service = NodeService(config, process.node, StatusSources(), process.links, connect=partial(ShardLink, process))
     server = RedisServer(config, process.node, service)
     if Feature.SENTINELS in plan.features:
         server.failover.start()

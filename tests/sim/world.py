@@ -63,14 +63,19 @@ class World:
         skip_faults: frozenset[int] = frozenset(),
         real_logs: Path | None = None,
         real_stores: RealStores | None = None,
+        neighbours: dict[str, World] | None = None,
     ) -> None:
+        self.neighbours = {} if neighbours is None else neighbours
+        """The clusters of a sharded deployment by name, which share their virtual time."""
+        self.name = f"shard-{len(self.neighbours)}" if neighbours is not None else "fastkv"
         self.seed = seed
         self.real_logs = real_logs
         """The directory in which crashes tear real logs; None to simulate torn writes in memory."""
         self.real_stores = real_stores
         """The nodes' real stores; None for in-memory stores."""
         self.plan = plan or draw(seed)
-        self.events = Events(seed)
+        self.events = next((each.events for each in self.neighbours.values()), None) or Events(seed)
+        self.neighbours[self.name] = self
         self.network = Network(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)
         self.journal: list[str] = []
         self._noted: set[str] = set()

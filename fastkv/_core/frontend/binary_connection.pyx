@@ -209,7 +209,8 @@ cdef class BinaryConnection(BaseConnection):
             self.kept_id = frame.request_id
 
     cdef int log_slow(self, uint64_t request_id, uint8_t opcode, uint32_t took_us) except -1:
-        cdef bint is_long_lived = opcode in (Opcode.WATCH, Opcode.BACKUP, Opcode.ADMIN, Opcode.HELLO, Opcode.GOODBYE)
+        cdef bint is_long_lived = opcode in (
+            Opcode.WATCH, Opcode.BACKUP, Opcode.ADMIN, Opcode.SHARD, Opcode.HELLO, Opcode.GOODBYE)
         if not is_long_lived and self.stats.slow.admits(took_us, self.stats.counts.now_us):
             key = self.kept_key.data[:self.kept_key.nbytes] if request_id == self.kept_id else b""
             self.stats.slow.on_slow(self, opcode, key, took_us)

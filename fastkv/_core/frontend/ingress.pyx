@@ -22,9 +22,9 @@ from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.frontend.acl cimport Denial
 from fastkv._core.frontend.denials cimport command_denied, lease_denied
 from fastkv._core.frontend.read_batch cimport LARGE_RECORD_BYTES, ReadBatch
-from fastkv._core.frontend.replies cimport Sink, Waiters
+from fastkv._core.frontend.replies cimport Sink, Waiters, refuse_foreign
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, to_user
 from fastkv._core.limits cimport Limit, refusal, rewritten_bytes
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
@@ -356,6 +356,9 @@ cdef class Ingress:
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t record_bytes = 0
         cdef uint16_t status = Status.OK
+        if self.table.slots is not None and refuse_foreign(
+                self.table.slots, to_user(key, key_bytes), sink, request_id, sink.stats.counts.now_us):
+            return self.wake()
         store_u64(prefix, self.table.applied_index)
         store_u32(prefix + 8, <uint32_t>self.age_now())
         store_u32(prefix + 12, 0)

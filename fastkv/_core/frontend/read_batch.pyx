@@ -6,8 +6,8 @@ from libc.string cimport memcpy
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u16, load_u64
-from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
-from fastkv._core.internal_key cimport hash_key
+from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters, refuse_foreign
+from fastkv._core.internal_key cimport hash_key, to_user
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
@@ -31,6 +31,10 @@ cdef class ReadBatch:
 
     def __len__(self):
         return self.waiters.count + len(self.tasks)
+
+    def add_task(self, serve, fail):
+        """Add a read other than a point read; see `Ingress.add_read_task`."""
+        self.tasks.append((serve, fail))
 
     cdef int merge(self, ReadBatch other) except -1:
         """Append the reads of another batch."""
@@ -67,7 +71,11 @@ cdef class ReadBatch:
                     prefetch_batch(table, at, min(count - i, PREFETCH_BATCH))
                 waiter = &self.waiters.items[i]
                 key_bytes = load_u16(at)
-                if table.lookup(at + 2, key_bytes, &record, &record_bytes):
+                if table.slots is not None and refuse_foreign(
+                        table.slots, to_user(at + 2, key_bytes), <Sink>waiter.sink, waiter.request_id,
+                        waiter.received_us):
+                    pass
+                elif table.lookup(at + 2, key_bytes, &record, &record_bytes):
                     if now_ms and is_expired(record, now_ms):
                         at = self.requeue(waiter, at - self.keys.data)
                     elif record_bytes > LARGE_RECORD_BYTES and postpone and (

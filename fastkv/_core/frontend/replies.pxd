@@ -5,6 +5,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.frontend.acl cimport Grants
 from fastkv._core.frontend.request_metrics cimport RequestStats
+from fastkv._core.internal_key cimport Key
+from fastkv._core.state.shards.slots cimport Slots
 
 
 cdef class Outbox:
@@ -63,3 +65,5 @@ cdef class Waiters:
 
 # Return the message for the payload of a failed command; empty unless it names an exceeded limit.
 cdef bytes describe_refusal(const uint8_t* payload, Py_ssize_t nbytes)
+# Reply to a GET and return True, unless the shard serves this user key.
+cdef bint refuse_foreign(Slots slots, Key key, Sink sink, uint64_t request_id, uint32_t received_us) except -1

@@ -12,12 +12,14 @@ from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
     Kind, MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS,
-    MAX_TXN_RESULT_BYTES, MAX_WIDE_STEPS, RESULT_BYTES, Status,
+    MAX_TXN_RESULT_BYTES, MAX_WIDE_STEPS, Opcode, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.denials cimport entry_denied
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
+from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, REFUSAL_BYTES, refusal
+from fastkv._core.state.shards.slots cimport SLOT_BYTES, Slots, hash_slot, moved_message
 
 
 cdef enum:
@@ -239,9 +241,21 @@ cdef class Waiters:
 
 
 cdef bytes describe_refusal(const uint8_t* payload, Py_ssize_t nbytes):
+    if nbytes == SLOT_BYTES:
+        return moved_message(load_u16(payload))
     if nbytes != REFUSAL_BYTES or not load_u64(payload):
         return b""
     return refusal(<Limit>load_u64(payload), load_u64(payload + 8), load_u64(payload + 16))
+
+
+cdef bint refuse_foreign(Slots slots, Key key, Sink sink, uint64_t request_id, uint32_t received_us) except -1:
+    cdef int slot = hash_slot(key)
+    cdef uint16_t status = slots.status_of(slot)
+    if status == Status.OK:
+        return False
+    cdef bytes text = moved_message(slot) if status == Status.MOVED else MESSAGES[status]
+    sink.write_reply(request_id, Opcode.GET, status, 0, received_us, NULL, 0, text, len(text))
+    return True
 
 
 cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
@@ -292,6 +306,10 @@ cdef dict MESSAGES = {
     Status.SHUTTING_DOWN: b"the node is shutting down; nothing was done, try another node",
     Status.SESSION_EXPIRED: b"session expired; this attempt was not applied, but an earlier one may have been",
     Status.CORRUPT_STATE: b"this node's state is corrupt or has diverged; nothing was done, try another node",
+    Status.MOVED: b"the key belongs to another shard; nothing was done",
+    Status.NO_SLOTS: b"this shard was restored, and serves no keys until `fastkv shard init` lists all shards",
+    Status.CROSS_SLOT: b"the keys are in different hash slots; nothing was done, give them the same {tag}",
+    Status.SHARDED: b"a shard has no leases, because a split would divide their keys; use TTLs or an unsharded cluster",
     Status.TIMEOUT: b"request timed out; nothing was read",
     Status.CURSOR_EXPIRED: b"scan cursor expired; restart the scan",
     Status.COMPACTED: b"the requested revision has been compacted",

@@ -9,8 +9,9 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.codes cimport Opcode, Status
 from fastkv._core.cursor cimport store_u64
-from fastkv._core.frontend.replies cimport Sink, describe_refusal
+from fastkv._core.frontend.replies cimport Sink, describe_refusal, refuse_foreign
 from fastkv._core.frontend.request_metrics cimport read_clock
+from fastkv._core.internal_key cimport Key
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.keyspace cimport Keyspace
 
@@ -38,6 +39,9 @@ cdef class UnbatchedRead:
             return
         if self.table.needs_pause or self.table.is_applying:
             self.table.defer(None, partial(self.serve, blocking), self.fail)
+            return
+        if self.opcode == Opcode.GET and self.table.slots is not None and refuse_foreign(
+                self.table.slots, Key(self.body, len(self.body)), self.sink, self.request_id, self.received_us):
             return
         if self.opcode == Opcode.GET and self.revision < self.table.history.compacted:
             self.table.find_stored(internal_key(self.db, self.body), self.revision, self.serve_at, self.reply)

@@ -71,6 +71,7 @@ cdef class Shared:
     cdef object cursors             # the `ScanCursors`
     cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
     cdef object seconds_since       # returns the age of a revision, for OBJECT IDLETIME; or None
+    cdef object redirect            # returns the error for a slot that this shard does not serve
 
 
 @cython.final
@@ -81,6 +82,7 @@ cdef class Context:
     cdef Grants grants              # None if the user is unrestricted
     cdef uint8_t db
     cdef int databases
+    cdef int slot                   # on a shard, the hash slot of the request; see `shards/slots.pxd`
     cdef Py_ssize_t value_limit_bytes
     cdef bint read_only             # writes raise ReplyError
     cdef bint has_collections       # the cluster's protocol version allows collections
@@ -101,6 +103,8 @@ cdef class Context:
     # Return the internal key for a key of database `db`, until the next call of any method. Raises Abort if it is too
     # long, or `access` is not granted.
     cdef Key authorize(self, Key key, int access) except *
+    # On a shard, raise Abort unless the key is served and has the request's slot. `authorize` includes this.
+    cdef int check_slot(self, Key key) except -1
     # Raise Abort unless `access` is granted for all keys in [start, end) of a database. An empty `end` is unbounded.
     cdef int authorize_range(self, uint8_t db, bytes start, bytes end, int access) except -1
 

@@ -13,11 +13,12 @@ from fastkv._core.redis.activity cimport Activity, MONITORED_ARGUMENTS, MONITORE
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value, id_of
+from fastkv._core.state.shards.slots cimport NO_SLOT, UNCHECKED, hash_slot, join_slots
 
 import struct
 
-from fastkv._core.redis.errors import WRONG_TYPE, Abort, ReplyError, over_limit
-from fastkv._core.redis.key_specs import CountedKeys
+from fastkv._core.redis.errors import CROSS_SLOT, WRONG_TYPE, Abort, ReplyError, over_limit
+from fastkv._core.redis.key_specs import ONE_KEY, CountedKeys, KeyRange as KeyPositions
 from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
@@ -99,6 +100,28 @@ cdef int track_declared_keys(Context c, Command command, Arguments arguments) ex
     return 0
 
 
+cdef int enter_slot(Context c, int slot) except -1:
+    cdef int status = c.workspace.table.slots.status_of(slot)
+    if status != Status.OK:
+        raise Abort(CROSS_SLOT if status == Status.CROSS_SLOT else c.shared.redirect(slot), status)
+    c.slot = slot
+    return 0
+
+
+cdef int check_declared_slots(Context c, Command command, Arguments arguments) except -1:
+    """Check all keys before a command runs, so that a refusal does not depend on the data."""
+    cdef int slot = c.slot
+    if isinstance(command.keys, CountedKeys) or not command.keys.is_movable:
+        counted = command.keys.counted_positions(arguments) if command.keys.is_movable else ()
+        for positions in (KeyPositions.find(command.keys, range(arguments.count)), counted):
+            for i in positions:
+                slot = join_slots(slot, hash_slot(arguments.at(i)))
+    else:
+        for key in command.keys.find(arguments) or ():
+            slot = join_slots(slot, hash_slot(borrow(key)))
+    return 0 if slot == NO_SLOT else enter_slot(c, slot)
+
+
 cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:
     if not key_type:
         return c.check_length(data.nbytes)
@@ -122,7 +145,13 @@ cdef class Context:
             raise invalid_key(key.nbytes)
         if self.grants is not None and not self.grants.allow_key(access, self.db, key.at, key.nbytes, &denial):
             raise denied(&denial, key_bytes(key), b"")
+        self.check_slot(key)
         return internal(self, key)
+
+    cdef int check_slot(self, Key key) except -1:
+        if self.workspace.table.slots is None or self.slot == UNCHECKED:
+            return 0
+        return enter_slot(self, join_slots(self.slot, hash_slot(key)))
 
     cdef int authorize_range(self, uint8_t db, bytes start, bytes end, int access) except -1:
         cdef Denial denial
@@ -252,6 +281,8 @@ cdef class Context:
         self.workspace.no_touch = (
             not command.traits & ALWAYS_TOUCHES if self.no_touch else command.traits & (NEVER_TOUCHES | SCANS))
         self.workspace.spend(4 + arguments.count)
+        if self.workspace.table.slots is not None and command.keys is not ONE_KEY and not command.traits & LOCAL:
+            check_declared_slots(self, command, arguments)
         try:
             command.handler(self, arguments)
         except ReplyError as error:

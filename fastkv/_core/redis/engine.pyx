@@ -31,6 +31,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 from fastkv._core.state.memory.prefetch cimport prefetch_span
 from fastkv._core.state.pages cimport is_private
+from fastkv._core.state.shards.slots cimport NO_SLOT
 
 import logging
 
@@ -43,6 +44,7 @@ from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
 from fastkv._core.redis.renew_logins import RENEW_LOGINS, renew_logins
 from fastkv._core.redis.scan_cursors import ScanCursors
 from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
+from fastkv._core.redis.sweep import SWEEP, sweep
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 log = logging.getLogger(__name__)
@@ -135,6 +137,10 @@ cdef class Engine:
     def set_revision_clock(self, seconds_since):
         """Set the function that returns the age of a revision in seconds, for OBJECT IDLETIME."""
         self.context.shared.seconds_since = seconds_since
+
+    def set_redirect(self, redirect):
+        """Set the function that returns the error for a hash slot that this shard does not serve."""
+        self.context.shared.redirect = redirect
 
     def report_footprints(self, on_footprint):
         """Set the function that receives the revision and the footprint of each tracked request that is not logged."""
@@ -229,6 +235,7 @@ cdef class Engine:
         cdef uint8_t status = Status.OK
         self.workspace.begin_request()
         self.is_internal = self.context.is_nested = False
+        self.context.slot = NO_SLOT
         if self.context.shared.activity.slow.threshold_us < EXACT_SLOW_US:
             self.workspace.start_timer()
         self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
@@ -293,6 +300,8 @@ cdef class Engine:
             return self.kept_pops.run(self.context, arguments)
         if name == DIRECT_FLUSH:
             return flush_directly(self.context, arguments)
+        if name == SWEEP:
+            return sweep(self.context, arguments)
         if name == SET_QUOTA:
             return set_quota(self.context, arguments)
         if name == RENEW_LOGINS:
@@ -315,6 +324,7 @@ cdef class Engine:
             if watch.nbytes <= WATCH_HEADER_BYTES:
                 continue            # the empty key never exists
             key = skip(watch, WATCH_HEADER_BYTES)
+            self.context.check_slot(key)
             key = to_internal(watch.at[8], key.at, key.nbytes, &self.context.key_buffer)
             value = workspace.find(key)
             change = workspace.changes.find(key)

@@ -2,6 +2,7 @@ SYNTAX: bytes
 NOT_AN_INTEGER: bytes
 NOT_A_FLOAT: bytes
 NO_SUCH_KEY: bytes
+CROSS_SLOT: bytes
 WRONG_TYPE: bytes
 
 class ReplyError(Exception):

@@ -27,6 +27,7 @@ from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
 from collections import deque
 
+from fastkv._core.internal_key import split_key
 from fastkv._core.redis.errors import NeedsDrain
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
@@ -167,6 +168,12 @@ cdef class Executor:
         """Retry the commands that wait for any change of their keys, after entries that `run` has not created."""
         cdef Job job
         self.woken.extend([job for job in self.blocked if not job.key_type])
+
+    def wake_moved(self):
+        """Retry the commands that wait for keys of another shard, which redirects them."""
+        cdef Job job
+        if (slots := self.workspace.table.slots) is not None:
+            self.woken.extend([job for job in self.blocked if not slots.serves(split_key(job.keys[0])[1])])
 
     def run(self, uint64_t now_ms, bint may_restart=False):
         """Execute jobs for a few milliseconds, and then do background work. Return a batch with the entry, or None.

@@ -13,6 +13,7 @@ from fastkv._core.redis.hash_fields cimport SCHEDULE, count_expired, delete_fiel
 from fastkv._core.redis.workspace cimport Value, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_HEXPIRED
 from fastkv._core.state.field_timers cimport DEADLINE_BYTES, timer_deadline, timers_from
+from fastkv._core.state.shards.slots cimport UNCHECKED
 
 import logging
 
@@ -74,6 +75,7 @@ cdef int delete_expired(Context c, bytes internal, Py_ssize_t limit) except -1:
     """Delete the first expired fields of a key. An entry in flight may have changed it since its timer was set."""
     cdef Key key = to_user(internal, len(internal))
     c.db, c.grants, c.read_only, c.counts_reads = db_of(internal, len(internal)), None, False, False
+    c.slot = UNCHECKED
     cdef Value value = c.inspect(key)
     if value is None or value.key_type != KeyType.TYPE_HASH:
         return 0

@@ -24,6 +24,7 @@ from fastkv._core.redis.context cimport Command, Context, POPS_ELEMENTS, POPS_LE
 from fastkv._core.redis.slices cimport borrow
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.shards.slots cimport Slots, UNCHECKED
 
 import logging
 
@@ -84,7 +85,8 @@ cdef class KeptPops:
         elif (record := c.workspace.read(prefix + arguments[2])) not in (None, REFUSED):
             c.reply.integer(push_back(c, prefix + arguments[2], record))
         else:
-            c.reply.integer(push_back(c, prefix + arguments[2], arguments[3]) if arguments[3:] and not record else 0)
+            is_new = arguments[3:] and not record
+            c.reply.integer(push_back(c, prefix + arguments[2], arguments[3], False) if is_new else 0)
             self.store(c, holder, prefix + arguments[2], REFUSED)
         return True
 
@@ -178,9 +180,10 @@ cdef list strings_of(bytes resp, Py_ssize_t limit):
     return found
 
 
-cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record) except -1:
+cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record, bint was_kept=True) except -1:
     """Delete a record, push its elements back, and return how many that were."""
     cdef Py_ssize_t start = c.reply.length
+    cdef Slots slots = c.workspace.table.slots
     cdef list elements
     cdef Value value
     c.workspace.write(record_key, None)
@@ -188,6 +191,10 @@ cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record) except -1:
         return 0
     db, push, key, *elements = decode_list(record)
     c.db = db[0]
+    if was_kept and slots is not None:
+        c.slot = UNCHECKED
+        if not (slots.serves(key) or slots.is_released or slots.is_restored):
+            return 0                # the key's new shard has inherited the record
     value, count = c.inspect(borrow(key)), len(elements) // 2 if push == b"zadd" else len(elements)
     if value is not None and value.key_type != (KeyType.TYPE_SORTED_SET if push == b"zadd" else KeyType.TYPE_LIST):
         log.error(

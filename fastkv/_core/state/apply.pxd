@@ -18,6 +18,7 @@ from fastkv._core.state.leases cimport Lease
 from fastkv._core.state.memory.memtable cimport TreePosition
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.sessions cimport Sessions
+from fastkv._core.state.shards.shard_state cimport ShardState
 from fastkv._core.state.state_hash cimport HashPoints
 
 
@@ -33,6 +34,7 @@ cdef class Table(Keyspace):
     cdef IdempotencyKeys idempotency_keys
     cdef readonly AuthState auth          # users, roles and tokens
     cdef Compaction compaction
+    cdef readonly ShardState shard
     cdef object system_state              # everything stored besides keys; see system_records.pyx
     cdef LeaseAccess lease_access
     cdef object store_leased
@@ -53,6 +55,7 @@ cdef class Table(Keyspace):
     cdef int apply_entry(
         self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes, uint64_t index, Result* result,
     ) except -1
+    cdef int apply_copy(self, const uint8_t* body, Py_ssize_t nbytes) except -1
     # In the next three methods, `user` is NULL unless the entry is an ENTRY_AS_USER.
     cdef int dispatch_command(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,

@@ -8,6 +8,7 @@ from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.effects import EffectsReader
 from fastkv._core.state.keyspace import Keyspace
 from fastkv._core.state.memory.memtable import Memtable
+from fastkv._core.state.shards.shard_state import ShardState
 from fastkv._core.state.store.store_lookup import Span
 from fastkv._core.state.views.read_view import TableView
 
@@ -19,6 +20,7 @@ class Table(Keyspace):
     applied_index: int
     expired_count: int
     auth: AuthState
+    shard: ShardState
     effects: EffectsReader
     def __init__(
         self,

@@ -30,10 +30,10 @@ from fastkv._core.operations cimport Argument, Command, Operation, has_key, oper
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY, Quotas
 from fastkv._core.state.capacity.recency cimport Recency
-from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader, has_few_effects
+from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
@@ -42,6 +42,8 @@ from fastkv._core.state.memory.memtable cimport Memtable, PREFETCH_BATCH
 from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
 from fastkv._core.state.sessions cimport NEW, SequenceState, Session, TOO_OLD
+from fastkv._core.state.shards.command_slots cimport is_served
+from fastkv._core.state.shards.shard_state cimport COPY_HEADER_BYTES
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
 from fastkv._core.state.store.store_lookup cimport StoreLookup
 from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
@@ -67,6 +69,11 @@ SLICE_WORK = 16 << 20
 
 class CorruptEntry(AssertionError):
     """A committed entry cannot be decoded. The node must stop."""
+
+
+cdef inline bint is_valid_copy(const uint8_t* body, Py_ssize_t nbytes) noexcept nogil:
+    nbytes -= <int>COPY_HEADER_BYTES + <int>ENTRY_HEADER_BYTES
+    return nbytes >= 0 and load_u32(body + COPY_HEADER_BYTES) == nbytes
 
 
 cdef class Table(Keyspace):
@@ -119,7 +126,8 @@ cdef class Table(Keyspace):
         self.history = History(revision)
         self.system_state = load_system_state(system_records)
         (self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts,
-         self.compaction) = self.system_state
+         self.compaction, self.shard) = self.system_state
+        self.slots = self.shard.slots
         self.lease_access = LeaseAccess(self.leases)
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
@@ -267,6 +275,8 @@ cdef class Table(Keyspace):
         cdef const uint8_t* body = entry + ENTRY_HEADER_BYTES
         cdef const uint8_t* key = NULL
         cdef Py_ssize_t key_len = 0
+        if entry[4] == Kind.ENTRY_COPY and is_valid_copy(body, load_u32(entry)):
+            return self.key_of_entry(body + COPY_HEADER_BYTES)
         if operation != NULL and has_key(operation):
             key = peek_key(body, load_u32(entry), &key_len)
         return Key(NULL, 0) if key == NULL else self.internal(body[3], key, key_len)
@@ -335,10 +345,35 @@ cdef class Table(Keyspace):
             status = Status.OK if nbytes >= 8 else Status.INVALID_REQUEST
             if status == Status.OK:
                 self.auth.apply_change(body, nbytes)
+        elif kind == Kind.ENTRY_SHARDS:
+            status = self.shard.apply_change(self, body[:nbytes], self.hash_now(), False)
+            if status == Status.CHANGE_REFUSED:
+                result.status, status = status, Status.OK
+        elif kind == Kind.ENTRY_COPY:
+            status = self.apply_copy(body, nbytes) if is_valid_copy(body, nbytes) else Status.INVALID_REQUEST
         if status != Status.OK:
             raise CorruptEntry(f"committed entry {index}, of kind {kind} and {nbytes} bytes, is corrupt")
         result.revision = self.revision
         return 0                    # a no-op, or an entry that matters only to Raft
+
+    cdef int apply_copy(self, const uint8_t* body, Py_ssize_t nbytes) except -1:
+        """Apply an entry of a standby's source as the source did, without its replies and messages."""
+        cdef Result unused = Result(0, NULL, 0, Status.OK, 0)
+        cdef const uint8_t* entry = body + COPY_HEADER_BYTES
+        cdef bint collecting = self.effects.collecting
+        if not self.shard.awaits(load_u64(body)):
+            return Status.OK
+        self.effects.collecting = False
+        try:
+            if entry[4] == Kind.ENTRY_SHARDS:
+                change = entry[ENTRY_HEADER_BYTES:nbytes - COPY_HEADER_BYTES]
+                self.shard.apply_change(self, change, self.hash_now(), True)
+            elif entry[4] != Kind.ENTRY_COPY:       # the source has skipped those
+                self.apply_entry(entry[4], entry + ENTRY_HEADER_BYTES, load_u32(entry), load_u64(body), &unused)
+        finally:
+            self.effects.collecting = collecting
+        self.shard.position, self.shard.changed = load_u64(body), True
+        return Status.OK
 
     cdef int apply_once(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
@@ -367,7 +402,7 @@ cdef class Table(Keyspace):
         cdef KeyLookup known = self.idempotency_keys.lookup(command, result)
         if known == KEY_IS_NEW:
             self.dispatch_command(operation, command, user, index, result)
-            if result.status != Status.QUOTA_EXCEEDED:      # a retry may find room
+            if result.status not in (Status.QUOTA_EXCEEDED, Status.MOVED, Status.NO_SLOTS):     # a retry may succeed
                 self.idempotency_keys.save(command, index, result)
         elif known == KEY_REUSED:
             result.status = Status.INVALID_REQUEST
@@ -378,6 +413,8 @@ cdef class Table(Keyspace):
     ) except -1:
         cdef int changed
         cdef bint allowed
+        if self.slots is not None and not is_served(self, operation, command, result):
+            return 0
         if user != NULL:
             allowed = self.lease_access.allows(user, operation, command)
             self.work += self.lease_access.work
@@ -403,7 +440,7 @@ cdef class Table(Keyspace):
         result.status = delete_range(self, command, &usage)
         result.revision = self.revision + usage.changed
         if result.status == Status.OK:
-            result.payload, result.payload_len = self.number_payload(usage.keys), 8
+            result.payload, result.payload_len = self.number_payload(usage.keys - usage.foreign_keys), 8
         return usage.changed
 
     cdef int apply_lease(self, const Command* command, uint64_t owner, uint64_t index, Result* result) except -1:
@@ -530,7 +567,7 @@ cdef class Table(Keyspace):
     cdef uint64_t hash_now(self) noexcept nogil:
         return (
             self.data_hash + self.sessions.digest + self.idempotency_keys.digest + self.leases.digest + self.auth.digest
-            + self.deletions.digest + self.key_counts.digest + self.compaction.digest)
+            + self.deletions.digest + self.key_counts.digest + self.compaction.digest + self.shard.digest)
 
     @property
     def state_hash(self):

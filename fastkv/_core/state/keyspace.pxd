@@ -18,6 +18,7 @@ from fastkv._core.state.leases cimport Lease, Leases
 from fastkv._core.state.memory.memtable cimport Memtable, Record, Slot
 from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result
+from fastkv._core.state.shards.slots cimport Slots
 from fastkv._core.state.store.store_lookup cimport StoreLookup
 from fastkv._core.state.views.read_view cimport Gaps, TableView
 
@@ -53,6 +54,7 @@ cdef class Keyspace:
     cdef KeyCounts key_counts
     cdef readonly Usage usage
     cdef readonly Quotas quotas
+    cdef readonly Slots slots        # None unless the cluster is sharded
     cdef readonly bytes logins       # the value of LOGINS_KEY; see `_core/redis/renew_logins.pyx`
     cdef readonly Recency recency
     cdef public KeyCounter read_keys     # both are None unless an operator is looking for hot keys

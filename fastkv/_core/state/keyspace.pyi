@@ -9,6 +9,7 @@ from fastkv._core.state.capacity.recency import Recency
 from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.changes.history import History
 from fastkv._core.state.leases import Leases
+from fastkv._core.state.shards.slots import Slots
 from fastkv._core.state.store.store_lookup import Span
 
 class EmptyView:
@@ -32,6 +33,7 @@ class Keyspace:
     usage: Usage
     quotas: Quotas
     logins: bytes
+    slots: Slots | None
     recency: Recency
     fetch_queue: list[bytes | Span]
     defer: Callable[[bytes | Span | None, Callable[[], object], Callable[[int], object]], None]

@@ -8,6 +8,7 @@ from fastkv._core.state.changes.delete_revisions import DeleteRevisions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.sessions import Sessions
+from fastkv._core.state.shards.shard_state import ShardState
 
 class SystemState(NamedTuple):
     sessions: Sessions
@@ -17,6 +18,7 @@ class SystemState(NamedTuple):
     deletions: DeleteRevisions
     key_counts: KeyCounts
     compaction: Compaction
+    shard: ShardState
 
 FIRST_IDEMPOTENCY_KEY: bytes
 PART_OF_KIND: dict[bytes, str]

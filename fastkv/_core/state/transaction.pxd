@@ -20,6 +20,7 @@ cdef struct TxnUsage:
     Py_ssize_t keys_read            # keys in the ranges that were compared, or with TXN_ETCD_RULES also scanned
     Py_ssize_t compared_bytes       # of the values in compared ranges
     int spans                       # ranges that were opened
+    Py_ssize_t foreign_keys         # those of `keys` that belong to other shards, and were waiting for the sweep
 
 
 # Execute a transaction that `txn_codec` has validated, and return whether it changed anything. The payload is written
@@ -30,4 +31,4 @@ cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) ex
 
 
 cdef inline TxnUsage new_usage() noexcept:
-    return TxnUsage(0, 0, 0, 0, False, False, NULL, 0, 0, 0)
+    return TxnUsage(0, 0, 0, 0, False, False, NULL, 0, 0, 0, 0)

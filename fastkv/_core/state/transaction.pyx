@@ -25,7 +25,7 @@ from fastkv._core.codes cimport (
     ScanFlag, Status, TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64, store_u32, store_u64
-from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end
+from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end, to_user
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, WORK_PER_MS, change_memory, dirty_memory
 from fastkv._core.log.command cimport node_flags
@@ -33,11 +33,13 @@ from fastkv._core.log.txn_codec cimport (
     Compare, ScanStep, Step, TxnHeader, read_command_step, read_compare, read_get_step, read_scan_step, read_step,
     read_txn_header,
 )
-from fastkv._core.operations cimport Command, Operation
+from fastkv._core.operations cimport Command, Operation, operation_by_kind
 from fastkv._core.record cimport record_version, visible_bytes
 from fastkv._core.state.changes.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.result cimport Result, write_result
+from fastkv._core.state.shards.command_slots cimport is_served
+from fastkv._core.state.shards.slots cimport hash_slot
 from fastkv._core.state.views.range_walk cimport CHUNK_KEYS, RangeWalk, first_chunk
 from fastkv._core.state.views.read_view cimport Gaps, Merge, encode_item
 
@@ -72,6 +74,8 @@ def read_txn(Keyspace keys not None, bytes steps not None, bint blocking=True, u
     keys.blocking, keys.may_restart = blocking, may_restart
     keys.begin_slice()
     try:
+        if keys.slots is not None and not is_served(keys, operation_by_kind(Kind.ENTRY_TXN), &txn, &result):
+            return result.status, key_bytes(Key(result.payload, result.payload_len))
         if apply_txn(keys, &txn, keys.txn_payload, &result):
             raise AssertionError("a read-only transaction modified the state")
     finally:
@@ -548,6 +552,8 @@ cdef bint delete_chunk(Keyspace keys, RangeWalk walk, TxnUsage* usage) except -1
         more = walk.ends_chunk()
     for i in range(len(names)):
         usage.keys += 1
+        if keys.slots is not None:
+            usage.foreign_keys += not keys.slots.has(hash_slot(to_user(<bytes>names[i], len(names[i]))))
         usage.nbytes += records[i].nbytes
         usage.changed = True
         keys.remove_found(names[i], records[i], Cause.DELETED)

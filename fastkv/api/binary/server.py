@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import orjson
@@ -329,7 +330,8 @@ class BinaryServer:
             def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
                 if status in (Status.COMPACTED, Status.FUTURE_REVISION):
                     payload = revision.to_bytes(8, "little")
-                self._reply(connection, request_id, Opcode.SCAN, status, payload or status_message(status), received_us)
+                payload = payload or status_message(status)
+                self._reply(connection, request_id, opcode, status, payload, received_us, flags & FrameFlag.ONE_SHARD)
 
             self._service.scans.scan(connection.caller, body, deliver, db)
         elif opcode == Opcode.WATCH:
@@ -338,6 +340,9 @@ class BinaryServer:
             self._leases(connection, request_id, body, db)
         elif opcode == Opcode.ADMIN:
             self._admin(connection, request_id, body)
+        elif opcode == Opcode.SHARD:
+            reply = partial(self._reply, connection, request_id, opcode, received_us=received_us)
+            self._service.shards.handle_request(connection.caller, body, reply)
         elif opcode == Opcode.LOG:
             self._log(connection, request_id, body)
         elif opcode == Opcode.BACKUP:
@@ -404,8 +409,9 @@ class BinaryServer:
         status: int,
         body: bytes,
         received_us: int | None = None,
+        flags: int = 0,
     ) -> None:
-        connection.reply(request_id, opcode, status, 0, body, received_us)
+        connection.reply(request_id, opcode, status, flags, body, received_us)
         self._node.ingress.request_wake()
 
     def _is_linked(self, hello: Hello) -> bool:

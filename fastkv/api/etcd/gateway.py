@@ -119,7 +119,9 @@ class Gateway(HttpServer):
             reject_cross_origin(request.headers)
         endpoint = self._etcd.endpoint
         if (handler := endpoint.handlers.get(method.path.encode())) is None:
-            raise HttpError(501, "UNSUPPORTED", f"{method.path} is not implemented")
+            error = unimplemented.error_for(method.path)
+            request.respond(HTTP_STATUSES[error.code], error_body(*error))
+            return
         call = JsonCall(endpoint, handler, method, request, lambda: self._is_stopping)
         if method.streams_responses:
             self.streams.add(call)

@@ -157,10 +157,23 @@ class EtcdServer:
                 handler.is_timed = not method.streams_responses and not method.path.endswith(("/Lock", "/Campaign"))
                 handler.has_key = method.path.endswith(("KV/Range", "KV/Put", "KV/DeleteRange"))
                 self.endpoint.handlers[method.path.encode()] = handler
-        self.requests = EtcdRequestMetrics(self.endpoint.stats, self.endpoint.handlers)
+        self._handlers = dict(self.endpoint.handlers)
+        self.requests = EtcdRequestMetrics(self.endpoint.stats, self._handlers)
+        service.shards.on_change.append(self._follow_sharding)
+        self._follow_sharding()
         authenticator = service.authenticator
         authenticator.on_revoked.append(self._end_streams_of)
         authenticator.holders.append(lambda: (caller for each in self.connections for caller in each.held_callers()))
+
+    def _follow_sharding(self) -> None:
+        """Refuse the methods on keys while the cluster is sharded, and end their streams."""
+        self.endpoint.handlers.update(self._handlers)
+        if self._service.shards.local.slots is not None:
+            paths = [path for path in self._handlers if unimplemented.needs_one_revision(path.decode())]
+            refused = [self.endpoint.handlers.pop(path) for path in paths]
+            for call in [*self._open_calls(), *self.gateway.streams]:
+                if call.handler in refused and call.handler.streams_responses:
+                    call.finish(*unimplemented.SHARDED)
 
     async def start(self, host: str, port: int) -> None:
         """Start listening. Raise OSError if the port is in use."""

@@ -11,6 +11,7 @@ from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Consiste
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
+from fastkv.api.http.redirect import coverage
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
 from fastkv.api.http.scan import Range
@@ -39,10 +40,11 @@ def delete_prefix(context: Context, request: Request) -> None:
         return
 
     def done(request: Request, result: WriteResult | Failure) -> None:
+        covered = coverage(context.service, prefix, prefix_end(prefix))
         if isinstance(result, WriteResult):
-            request.respond_json(200, {"deleted": result.number, "revision": result.revision})
+            request.respond_json(200, {"deleted": result.number, "revision": result.revision, **covered})
         elif result.status == Status.TOO_MANY_KEYS and once is None:
-            _PagedDelete(context, request, prefix, db, {"in_parts": True}).request_page()
+            _PagedDelete(context, request, prefix, db, {"in_parts": True, **covered}).request_page()
         else:
             request.fail(write_error(request, result))
 

@@ -74,6 +74,9 @@ class ServerContext(Protocol):
     def cluster_ms(self) -> int:
         """The cluster time, which determines when keys expire."""
 
+    def redirect(self, request: Request, error: HttpError) -> None:
+        """Respond to a request that belongs to another shard."""
+
 
 class LongLivedResponse(Protocol):
     """A response that waits for events: a watch or a long poll."""
@@ -289,7 +292,9 @@ class Request:
 
     def fail(self, error: HttpError) -> None:
         """Send an error response."""
-        if self.op == "watch" and error.status in (429, 503) and is_event_source(self.headers):
+        if error.code == "MOVED":
+            self.connection.server.redirect(self, error)
+        elif self.op == "watch" and error.status in (429, 503) and is_event_source(self.headers):
             # An EventSource reconnects after a stream ends, but never after an error status.
             body = b"%bevent: end\ndata: %b\n" % (RECONNECT, error.body())
             self.respond(200, body, content_type=EVENTS, headers=NO_STORE, code=error.code)

@@ -80,6 +80,10 @@ _HTTP_STATUS = {
     "FUTURE_REVISION": 400,
     "WATCH_ENDED": 503,
     "CORRUPT_STATE": 503,
+    "MOVED": 307,
+    "NO_SLOTS": 503,
+    "CROSS_SLOT": 400,
+    "SHARDED": 501,
 }
 """The HTTP status for each error code of `fastkv.errors`."""
 

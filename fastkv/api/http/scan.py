@@ -14,6 +14,7 @@ from typing import Any
 from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.records import record_json
+from fastkv.api.http.redirect import coverage
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
 from fastkv.service.results import Failure, Page
@@ -139,7 +140,7 @@ def list_keys(context: Context, request: Request) -> None:
         items = _items(page, request, keys_only=requested.keys_only)
         next_cursor = requested.encode_cursor(page.cursor) if page.cursor else None
         body = {"items": items, "count": len(items), "cursor": next_cursor, "revision": page.revision}
-        request.respond_json(200, body, headers=NEGOTIATED)
+        request.respond_json(200, body | coverage(context.service, requested.start, requested.end), headers=NEGOTIATED)
 
     max_items = context.limits.scan_page_items
     scan_request = requested.request(cursor, min(limit or max_items, max_items), at_revision)
@@ -189,6 +190,10 @@ class _Stream:
                 request.abort_stream(error)
             else:
                 request.fail(error)
+            return
+        if not self._started and coverage(self._context.service, self._range.start, self._range.end):
+            message = "a stream would lack the keys of the other shards: request pages from each, or use a {tag}"
+            request.fail(HttpError(501, "SHARDED", message))
             return
         if self._at_revision not in (None, page.revision):
             request.fail(_revision_mismatch(page.revision))

@@ -10,6 +10,7 @@ from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import console
 from fastkv.api.http.parser import BodyBudget
 from fastkv.api.http.protocol import HttpProtocol, State
+from fastkv.api.http.redirect import redirect
 from fastkv.api.http.request import Context, Request, RequestTracer
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 from fastkv.api.http.routes import PROBES, handle
@@ -120,6 +121,10 @@ class HttpServer:
             await self._empty.wait()
 
     # -- called by connections -----------------------------------------------------------------------------------------
+
+    def redirect(self, request: Request, error: HttpError) -> None:
+        """Respond to a request that belongs to another shard."""
+        redirect(self._context.service, request, error)
 
     @property
     def cluster_ms(self) -> int:

@@ -53,6 +53,6 @@ def port_address(
     return parse_host_port(str(reported.get(f"{kind}_address"))) or base(config, status, node_id)._replace(port=port)
 
 
-def cluster_id(config: NodeConfig, node_id: str) -> str:
+def cluster_id(cluster: str, node_id: str) -> str:
     """Return the 40 hexadecimal digits that identify a node in the cluster protocol."""
-    return hashlib.sha1(f"{config.cluster.name}/{node_id}".encode(), usedforsecurity=False).hexdigest()
+    return hashlib.sha1(f"{cluster}/{node_id}".encode(), usedforsecurity=False).hexdigest()

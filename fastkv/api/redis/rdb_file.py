@@ -13,6 +13,7 @@ from fastkv._core.redis.commands.functions import SOURCE_PREFIX
 from fastkv._core.redis.rdb_writer import RdbWriter, is_unportable_stream
 from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.leases import Leases
+from fastkv._core.state.shards.shard_state import RECORD_KEY, ShardState
 from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.target import Target
 from fastkv.storage.lmdb.backup_stream import PinnedCheckpoint
@@ -66,7 +67,11 @@ def write_rdb(
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
     for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):
         writer.write_library(library.value)
+    shard = ShardState()
+    shard.load([(RECORD_KEY, stored)] if (stored := checkpoint.system_record(RECORD_KEY)) else [])
     for internal, record in checkpoint.records(b"", internal_key(PRIVATE_DB, b"")):
+        if shard.slots is not None and not shard.slots.serves(split_key(internal)[1]):
+            continue
         deadline_ms = record.deadline_ms
         if record.lease and not deadline_ms:
             deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms), leased + 1

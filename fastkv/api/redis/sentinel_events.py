@@ -39,7 +39,7 @@ def events_between(
 
         address = node.sentinel_address if on_sentinel_port else node.address
         if address is not None and node.node_id != new.status.node_id:
-            text = f"sentinel {cluster_id(config, node.node_id)} {_words(address)} @ {name} {master}"
+            text = f"sentinel {cluster_id(config.cluster.name, node.node_id)} {_words(address)} @ {name} {master}"
             is_new = before is None or address not in (before.address, before.sentinel_address)
             was_up = before is None or before.health != Health.DOWN
             yield from _changes(b"+sentinel", text, is_new=is_new, was_up=was_up, is_up=node.health != Health.DOWN)

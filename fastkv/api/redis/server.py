@@ -31,6 +31,8 @@ from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
+from fastkv.api.redis.shard import list_endpoints
+from fastkv.api.redis.slots import SlotFollower
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
@@ -95,6 +97,8 @@ class RedisServer:
         self._clients.service.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
+        service.shards.local.list_nodes = partial(list_endpoints, self._clients)
+        service.shards.on_change.append(SlotFollower(self._clients))
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
         node.watch_reports(master.REPORT_FIELD, self.failover.check_soon)

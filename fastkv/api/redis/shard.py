@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from fastkv._core.redis.growth import DiskState
-from fastkv.api.redis.discovery import cluster_id, peer_address, port_address
+from fastkv.api.redis.discovery import cluster_id, peer_address, port_address, redis_address
 from fastkv.api.redis.session import ClientRegistry
-from fastkv.config import HostPort
+from fastkv.config import HostPort, parse_host_port
 from fastkv.node import NodeStatus
 from fastkv.service.node_service import NodeService
+from fastkv.shard_map import ALL_SLOTS, Endpoints, missing_slots
 
 
 class ShardNode(NamedTuple):
@@ -24,12 +25,13 @@ class ShardNode(NamedTuple):
 
 
 class Shard(NamedTuple):
-    """The single shard, as one node sees it."""
+    """A shard, as one node sees it."""
 
     nodes: list[ShardNode]
     primary: ShardNode | None
     """None if clients should query another node."""
-    term: int
+    epoch: int
+    slots: int
 
     @property
     def replicas(self) -> list[ShardNode]:
@@ -67,11 +69,47 @@ def describe_shard(clients: ClientRegistry) -> Shard:
     for name, member in topology.nodes.items():
         if (address := port_address(config, status, name, "redis_cluster")) is not None:
             port = peer_address(config, status, name).port
-            nodes[name] = ShardNode(cluster_id(config, name), address, port, member.offset, name in online)
+            nodes[name] = ShardNode(cluster_id(config.cluster.name, name), address, port, member.offset, name in online)
     if (own := nodes.get(status.node_id)) is not None:      # it stands for all nodes behind its load balancer
         nodes = {name: own if node.address == own.address else node for name, node in nodes.items()}
     # Older releases name the leader. If the nodes disagreed, they would redirect WATCH to each other.
     is_mixed = any(member.names_itself for member in topology.nodes.values())
     master = topology.master.node_id if topology.master and not is_mixed else ""
     candidates = (nodes[name] for name in (master, status.leader, *nodes) if name in nodes and nodes[name].is_online)
-    return Shard(list(dict.fromkeys(nodes.values())), next(candidates, None), status.term)
+    epoch, owned = status.term, ALL_SLOTS
+    if (slots := clients.service.shards.local.slots) is not None:
+        epoch, owned = slots.record.own.epoch, slots.record.own.slots
+        if slots.is_standby or slots.is_restored:       # a standby holds the commands for the released slots
+            owned = 0 if slots.is_restored else missing_slots(clients.service.shards.topology.others)
+    return Shard(list(dict.fromkeys(nodes.values())), next(candidates, None), epoch, owned)
+
+
+def list_endpoints(clients: ClientRegistry) -> dict[Endpoints, bool]:
+    """Return the members for the other shards, the primary first, and whether each is online."""
+    config, status, primary = clients.service.config, clients.service.status(), describe_shard(clients).primary
+    online, found = _online_members(clients.service, status), {}
+    for member in status.membership.members:
+        name = member.node_id
+        redis = port_address(config, status, name, "redis_cluster") or redis_address(config, status, name)
+        found[Endpoints(name, str(peer_address(config, status, name)), member.http, str(redis))] = name in online
+
+    def rank(node: Endpoints) -> tuple[bool, bool, bool]:
+        is_primary = primary is not None and primary.id == cluster_id(config.cluster.name, node.node_id)
+        return not is_primary, not found[node], primary is None and node.node_id != status.leader
+
+    return {node: found[node] for node in sorted(found, key=rank)}
+
+
+def describe_others(service: NodeService) -> list[Shard]:
+    """Return the other shards. An unreachable one keeps its nodes, or clients would not connect to any shard."""
+    topology, found = service.shards.topology, []
+    for shard in topology.others:
+        heard, nodes = topology.remotes[shard.name].description, dict[HostPort, ShardNode]()
+        for member in shard.nodes:
+            if (address := parse_host_port(member.redis)) and (peer := parse_host_port(member.raft)):
+                is_online = heard is None or member.node_id not in heard.offline
+                node_id = cluster_id(shard.name, member.node_id)
+                nodes.setdefault(address, ShardNode(node_id, address, peer.port, 0, is_online))
+        if nodes:
+            found.append(Shard(list(nodes.values()), next(iter(nodes.values())), shard.epoch, shard.slots))
+    return found

@@ -150,10 +150,12 @@ class _Group:
 
     def __init__(self, resp: RespClient, db: int, entries: list[tuple[Entry, float | None]], policy: Policy) -> None:
         self._entries = entries
-        self._results = create_missing(resp, db, entries, dry_run=policy.dry_run)
+        self._results = None if resp.shards else create_missing(resp, db, entries, dry_run=policy.dry_run)
 
     async def remaining(self, outcome: ImportSummary) -> list[Entry]:
         """Count the new and the unchanged entries, and return those that must be stored one by one."""
+        if self._results is None:       # on a shard, a script has one hash slot
+            return [entry for entry, _ in self._entries]
         try:
             results = await asyncio.wrap_future(self._results)
         except ReplyError:      # only the entries that cause it must be refused

@@ -21,6 +21,7 @@ from fastkv.cli.import_export.records import Entry
 from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.codec import MAX_KEY_BYTES
 from fastkv.errors import PreconditionFailed
+from fastkv.shard_map import slot_of
 from fastkv.wire.resp import Command, ReplyError
 
 TEMPORARY_TTL_MS = 600_000
@@ -44,7 +45,8 @@ class CollectionWriter:
             stored = CollectionReader(connection.call, entry.key).read(entry.type)
             return stored is not None and _digest(entry.type, stored) == _digest(entry.type, entry.elements or ())
 
-        return await asyncio.wrap_future(self._client.threads.submit(self._client.run, entry.db, compare))
+        client = self._client
+        return await asyncio.wrap_future(client.threads.submit(client.run, entry.db, compare, slot=slot_of(entry.key)))
 
     async def put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
         """Write a collection, whose TTL `left_s` returns. Raises PreconditionFailed if the key has a lease."""
@@ -55,7 +57,9 @@ class CollectionWriter:
             raise ReplyError(TOO_OLD)
         abandoned: list[bytes] = []
         try:
-            self._client.run(entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True)
+            self._client.run(
+                entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True, slot=slot_of(entry.key)
+            )
         except ReplyError as error:
             if "field of a hash" in str(error) or "HPEXPIREAT" in str(error):
                 raise
@@ -74,8 +78,7 @@ class CollectionWriter:
             add = add_commands(entry.type, key, list(elements))
             self._commit(connection, entry, lambda: [("DEL", key), *add, _expire(key, left_s())])
             return
-        suffix = b".importing-" + secrets.token_hex(8).encode()
-        temporary = key[: MAX_KEY_BYTES - len(suffix)] + suffix       # permissions for a prefix cover it
+        temporary = self._temporary_key(key)
         if abandoned:
             connection.call("DEL", *abandoned)
         abandoned.append(temporary)
@@ -88,6 +91,15 @@ class CollectionWriter:
             with suppress(ReplyError, Interrupted):     # it expires anyway
                 connection.call("DEL", temporary)
             raise
+
+    def _temporary_key(self, key: bytes) -> bytes:
+        """Return an unused key that the permissions for a prefix cover. On a shard, it has the same hash slot."""
+        slot = slot_of(key) if self._client.shards else None
+        while True:
+            suffix = b".importing-" + secrets.token_hex(8).encode()
+            temporary = key[: MAX_KEY_BYTES - len(suffix)] + suffix
+            if slot is None or slot_of(temporary) == slot:
+                return temporary
 
     def _build(self, connection: Connection, key: bytes, kind: str, elements: Elements) -> None:
         requests: Iterable[Sequence[Command]] = (add_commands(kind, key, rows) for rows in elements.chunks())

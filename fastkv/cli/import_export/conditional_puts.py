@@ -6,7 +6,7 @@ import asyncio
 from typing import NamedTuple
 
 from fastkv.client import AsyncClient, Transaction
-from fastkv.errors import PreconditionFailed, RequestError, Unsupported
+from fastkv.errors import CrossSlot, PreconditionFailed, RequestError, Unsupported
 
 GROUP_PUTS = 64
 SMALL_BYTES = 1024
@@ -52,7 +52,7 @@ class ConditionalPuts:
                 transaction.require(put.key, revision=put.revision)
                 transaction.put(put.key, put.value, ttl=put.ttl_s)
             await self._kv.commit(transaction)
-        except Unsupported:     # the cluster's protocol version is too old
+        except (Unsupported, CrossSlot):        # the cluster's protocol version is too old, or it is sharded
             self._has_transactions = False
             return False
         except (PreconditionFailed, RequestError):

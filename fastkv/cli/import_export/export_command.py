@@ -10,10 +10,11 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO
+from urllib.parse import quote
 
 import click
 
-from fastkv.cli.client_factory import connect, selected_db
+from fastkv.cli.client_factory import selected_db
 from fastkv.cli.import_export import collection_json, csv_format, expiry
 from fastkv.cli.import_export.collection_export import CollectionExport, Found
 from fastkv.cli.import_export.database_scan import DatabaseScan
@@ -21,9 +22,11 @@ from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES
 from fastkv.cli.import_export.rdb_download import download_rdb
 from fastkv.cli.import_export.records import from_base64
 from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.shard_sources import each_shard, find_shards
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
+from fastkv.cli.shard.clusters import endpoints_of
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
@@ -89,6 +92,8 @@ def export(
     An RDB file has all keys of all databases at one revision, including the collections. It requires the `backup`
     permission. With --format rdb, a single argument is FILE.
 
+    Shards are read one after the other. Each has its own RDB file, named like dump-SHARD.rdb.
+
     A single argument that ends in .csv, .jsonl or .rdb is a new FILE for all keys, unless a key starts with it. To
     replace an existing file, pass both PREFIX and FILE.
 
@@ -125,18 +130,18 @@ def export(
         _export_rdb(file, endpoints, timeout_s, target=str(VALKEY) if for_valkey else target, as_json=as_json)
         return
     count = left_out = changed = 0
+    warnings: list[str] = []
     with (
         exit_on_error(as_json=as_json),
-        connect(endpoints, timeout=timeout_s) as kv,
-        RespClient(endpoints, timeout_s) as resp,
+        contextlib.closing(each_shard(endpoints, timeout_s, argument_bytes(prefix))) as sources,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
-        scan = DatabaseScan(kv, argument_bytes(prefix), consistency, selected_db())
 
-        def records() -> Iterator[dict[str, Any]]:
+        def records_of(kv: Client, resp: RespClient) -> Iterator[dict[str, Any]]:
             nonlocal count, left_out, changed
-            expiries = _Expiries(kv)
+            scan = DatabaseScan(kv, argument_bytes(prefix), consistency, selected_db())
+            scan.warnings, expiries = warnings, _Expiries(kv)
             keys = CollectionExport(resp, stale=consistency == "stale").complete(scan)
             if kind == "csv":
                 keys = (Found(db, item, failure=NOT_IN_CSV if item.value is None else "") for db, item in scan)
@@ -151,7 +156,7 @@ def export(
                 changed += found.changed
                 if found.changed and changed <= MAX_REPORTED_KEYS:
                     what = "changed, and is exported in a later state" if item.exists else "was deleted, and is omitted"
-                    scan.warnings.append(f"database {db}: {escape_bytes(item.key[:60])!r} {what}")
+                    warnings.append(f"database {db}: {escape_bytes(item.key[:60])!r} {what}")
                 if not item.exists:
                     continue
                 value = {"type": item.type} if item.value is None else as_fields("value", item.value)
@@ -161,16 +166,17 @@ def export(
                 if count % REPORT_EVERY == 0:
                     report(count, None)
 
+        records = (record for kv, resp in sources for record in records_of(kv, resp))
         if kind == "csv":
-            _write_table(_by_database(records()), out, escaped=not raw)
+            _write_table(_by_database(records), out, escaped=not raw)
         else:
-            out.writelines(dumps(record) + b"\n" for record in _by_database(records()))
+            out.writelines(dumps(record) + b"\n" for record in _by_database(records))
     if changed > MAX_REPORTED_KEYS:
-        scan.warnings.append(f"{changed - MAX_REPORTED_KEYS:,} more collections changed during the export")
-    for warning in scan.warnings:
+        warnings.append(f"{changed - MAX_REPORTED_KEYS:,} more collections changed during the export")
+    for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
     if as_json:
-        gaps = {"left_out": left_out, "warnings": scan.warnings} if left_out or scan.warnings else {}
+        gaps = {"left_out": left_out, "warnings": warnings} if left_out or warnings else {}
         print_json({"keys": count, "file": str(file), **gaps})
     elif left_out:
         click.echo(f"{count:,} keys exported; {left_out:,} left out", err=True)
@@ -184,6 +190,17 @@ def export(
 
 
 def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, target: str | None, as_json: bool) -> None:
+    with exit_on_error(as_json=as_json), find_shards(endpoints, timeout_s) as shards:
+        if shards and (str(file) == "-" or (file.exists() and not file.is_file())):
+            raise click.UsageError("each shard has its own RDB file: pass a FILE such as dump.rdb")
+        files = {file.with_stem(f"{file.stem}-{quote(each.name, safe='')}"): endpoints_of(each) for each in shards}
+        for path, addresses in (files or {file: endpoints}).items():
+            if shards:
+                click.echo(f"writing {path}", err=True)
+            _write_rdb(path, addresses, timeout_s, target=target, as_json=as_json)
+
+
+def _write_rdb(file: Path, endpoints: str, timeout_s: float, *, target: str | None, as_json: bool) -> None:
     with (
         exit_on_error(as_json=as_json),
         RespClient(endpoints, timeout_s) as resp,
@@ -225,8 +242,9 @@ def _resolve_single_argument(
     """Return PREFIX and FILE. A guess never hides keys with that prefix, and never replaces a file."""
     file = Path(argument)
     if argument.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(file) and os.path.isdir(file.parent):
-        with connect(endpoints, timeout=timeout_s) as kv:
-            found = list(DatabaseScan(kv, argument_bytes(argument), consistency, selected_db(), limit=1))
+        prefix = argument_bytes(argument)
+        sources = each_shard(endpoints, timeout_s, prefix)
+        found = [each for kv, _ in sources for each in DatabaseScan(kv, prefix, consistency, selected_db(), limit=1)]
         if not found:
             click.echo(f"exporting all keys to the file {argument!r}", err=True)
             return "", file

@@ -16,16 +16,18 @@ from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
+from fastkv.shard_map import Shard
 from fastkv.wire.credentials import auth_arguments
 from fastkv.wire.resp import Argument, Command, ReplyError, RespReader, encode_command
 
 T = TypeVar("T")
 
+ANY_SHARD = Shard("")
 THREADS = 16
 MAX_ATTEMPTS = 8
 CHUNK_BYTES = 256 << 10
 TRANSFER_TIMEOUT_S = 60
-TEMPORARY = re.compile(r"(EXECABORT [^:]*: )?(LOADING|NOTDONE|UNCERTAIN) ")
+TEMPORARY = re.compile(r"(EXECABORT [^:]*: )?(LOADING|MOVED|NOTDONE|UNCERTAIN) ")
 RATE_LIMITED = re.compile(r"(EXECABORT [^:]*: )?NOTDONE .*rate limit")
 RATE_LIMIT_WAIT_S = 1
 """A rate limit allows a burst of one second's requests."""
@@ -122,7 +124,9 @@ class RespClient:
         self._endpoints = endpoints
         self._clients: dict[int, Client] = {}
         self._clients_lock = threading.Lock()
-        self._connections: dict[int, Connection] = {}
+        self._connections: dict[tuple[int, str], Connection] = {}
+        """By thread and shard."""
+        self._shards: list[Shard] = []
         self._knows_members = False
         self._closed = threading.Event()
 
@@ -155,39 +159,53 @@ class RespClient:
                 )  # fmt: skip
             return self._clients[db]
 
-    def run(self, db: int, task: Callable[[Connection], T], *, writes: bool = False, what: str = "a collection") -> T:
-        """Run a task on this thread's connection. If it is interrupted, run it again from its start on a new one."""
+    @property
+    def shards(self) -> list[Shard]:
+        """The shards; none for an ordinary cluster."""
+        self._find_members()
+        return self._shards
+
+    def run(
+        self, db: int, task: Callable[[Connection], T], *, writes: bool = False, what: str = "a collection",
+        slot: int | None = None,
+    ) -> T:  # fmt: skip
+        """Run a task on this thread's connection. If it is interrupted, run it again from its start on a new one.
+
+        With `slot`, it runs on the shard that has that hash slot.
+        """
         for attempt in range(MAX_ATTEMPTS):
             self.check_open()
+            shard = next((each for each in self.shards if slot is not None and each.owns(slot)), ANY_SHARD)
             try:
-                connection = self._connections.get(threading.get_ident()) or self._connect(attempt)
+                connection = self._connections.get((threading.get_ident(), shard.name)) or self._connect(shard, attempt)
                 if connection.db != db:
                     connection.call("SELECT", db)
                     connection.db = db
                 return task(connection)
             except Interrupted as error:
                 cause = str(error)
-                self._disconnect()
+                self._knows_members &= not cause.startswith("MOVED ")
+                self._disconnect(shard)
                 self._closed.wait(min(0.05 * 2**attempt, self._timeout_s / 4))
             except ReplyError:
-                self._disconnect()      # it may still watch a key
+                self._disconnect(shard)      # it may still watch a key
                 raise
         failure = f"{what} could not be {'written' if writes else 'read'} in {MAX_ATTEMPTS} attempts: {cause}"
         raise OutcomeUnknown(failure) if writes else Unavailable(failure)
 
-    def _disconnect(self) -> None:
-        if connection := self._connections.pop(threading.get_ident(), None):
+    def _disconnect(self, shard: Shard) -> None:
+        if connection := self._connections.pop((threading.get_ident(), shard.name), None):
             connection.close()
 
-    def _connect(self, attempt: int) -> Connection:
+    def _connect(self, shard: Shard, attempt: int) -> Connection:
         """Connect to the first node that responds. Each attempt starts with another node."""
-        addresses, causes = self._find_members(), []
+        addresses, causes = list(map(Address.parse, shard.addresses)) or self._find_members(), []
         first = attempt % len(addresses)
         for address in addresses[first:] + addresses[:first]:
             try:
-                return self._open(address)
+                return self._open(shard, address)
             except (OSError, Interrupted) as error:
-                self._disconnect()
+                self._disconnect(shard)
                 causes.append(f"{address}: {error}")
         raise Interrupted("; ".join(causes))
 
@@ -195,20 +213,21 @@ class RespClient:
         """Return the endpoints, followed by the other members if the user may read the status."""
         if not self._knows_members:
             try:
-                nodes = self._native(0).status()["nodes"].values()
-                members = [Address.parse(node["address"]) for node in nodes]
+                status = self._native(0).status()
+                members = [Address.parse(node["address"]) for node in status["nodes"].values()]
+                self._shards = list(map(Shard.from_json, status.get("shards", ())))
             except (RequestError, NotDone):
                 members = []
             self._addresses, self._knows_members = list(dict.fromkeys(self._addresses + members)), True
         return self._addresses
 
-    def _open(self, address: Address) -> Connection:
+    def _open(self, shard: Shard, address: Address) -> Connection:
         stream = socket.create_connection((address.host, address.port), self._timeout_s)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._tls is not None:
             stream = self._tls.context().wrap_socket(stream, server_hostname=address.host)
         stream.settimeout(self._timeout_s + PASSWORD_CHECK_S)
-        connection = self._connections[threading.get_ident()] = Connection(stream)
+        connection = self._connections[threading.get_ident(), shard.name] = Connection(stream)
         if self._credentials:
             try:
                 connection.call("AUTH", *auth_arguments(self._credentials))

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from fastkv.cli.local_cluster.plan import CannotStartError, ClusterPlan, node_environment
 from fastkv.cli.local_cluster.processes import ProcessHandle, ProcessRecord, running_nodes, stop_all, wait_any
-from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, find_leader
+from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
 from fastkv.config import HostPort, parse_host_port
 from fastkv.errors import FastKVError
 
@@ -128,10 +128,10 @@ def wait_for_leader(plan: ClusterPlan, *, deadline_s: float) -> str | None:
             exited.add(name)
     try:
         while time.monotonic() < deadline:
-            if len(handles) < plan.quorum:
+            if not plan.has_majorities(handles):
                 logs = ", ".join(str(log_path(plan.data_dir, name)) for name in sorted(exited))
                 raise CannotStartError(f"{', '.join(sorted(exited))} exited during startup; see {logs}")
-            leader = find_leader({name: nodes[name].http for name in handles}, plan.secure)
+            leader = plan.find_leader(handles)
             if leader:
                 return leader
             for name in wait_any(handles, PROBE_INTERVAL_S):

@@ -8,18 +8,19 @@ import shlex
 import shutil
 import socket
 import sys
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, is_dataclass
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, is_dataclass
 from pathlib import Path
 from typing import Any
 
 import yaml
 
 from fastkv.cli.local_cluster.postgres import postgres_settings
-from fastkv.cli.local_cluster.secure import SecureFiles
+from fastkv.cli.local_cluster.readiness import find_leader
+from fastkv.cli.local_cluster.secure import USER, SecureFiles
 from fastkv.config import NodeConfig, config_path, data_dir_override, load_config, load_file
 from fastkv.config.fields import rules
-from fastkv.config.settings import HTTP_PORT_OFFSET
+from fastkv.config.settings import HTTP_PORT_OFFSET, ClusterSettings
 from fastkv.config.yaml_source import read_document
 from fastkv.errors import ConfigError, FastKVError
 
@@ -64,19 +65,31 @@ class ClusterPlan:
     nodes: Mapping[str, NodeConfig]
     serve_options: tuple[str, ...] = ()
     secure: SecureFiles | None = None
+    shard_configs: Mapping[str, Path] = field(default_factory=dict)
+    """With --shards, the file that each node uses instead of `config`."""
 
     @property
-    def quorum(self) -> int:
-        """The number of nodes in a majority."""
-        return len(self.nodes) // 2 + 1
+    def clusters(self) -> list[ClusterSettings]:
+        """The cluster, or each shard."""
+        return list({node.cluster.name: node.cluster for node in self.nodes.values()}.values())
+
+    def has_majorities(self, running: Collection[str]) -> bool:
+        """Return whether these nodes include a majority of each cluster."""
+        return all(2 * len(each.nodes.keys() & running) > len(each.nodes) for each in self.clusters)
+
+    def find_leader(self, running: Collection[str]) -> str | None:
+        """Return the first cluster's leader, once these nodes know their leaders."""
+        addresses = [{name: at.http for name, at in each.nodes.items() if name in running} for each in self.clusters]
+        leaders = [find_leader(each, self.secure) for each in addresses]
+        return leaders[0] if all(leaders) else None
 
     def command(self, node_id: str) -> list[str]:
         """Return the command that runs one node. It does not depend on the working directory or environment."""
         server = self.nodes[node_id].server
         ports = {"--etcd-port": server.etcd_port, "--redis-cluster-port": server.redis_cluster_port}
         return [
-            sys.executable, "-m", "fastkv", "serve",
-            "--config", str(self.config), "--node-id", node_id, "--data-dir", str(self.data_dir),
+            sys.executable, "-m", "fastkv", "serve", "--config", str(self.shard_configs.get(node_id, self.config)),
+            "--node-id", node_id, "--data-dir", str(self.data_dir),
             *(word for flag, port in ports.items() if port for word in (flag, str(port))), *self.serve_options,
         ]  # fmt: skip
 
@@ -103,6 +116,7 @@ def make_plan(
     postgres: str | None = None,
     secure: bool = False,
     serve_options: tuple[str, ...] = (),
+    shards: int = 0,
 ) -> ClusterPlan:
     """Build the plan. If there is no configuration file or options override it, write one to the data directory.
 
@@ -117,8 +131,9 @@ def make_plan(
     directory = (data_dir_override(data_dir, environ) or Path(content["cluster"]["data_dir"])).absolute()
     known = content["cluster"].get("nodes", {})
     changed = base_http_port is not None or base_raft_port is not None or (nodes is not None and nodes != len(known))
-    if changed:
-        content["cluster"]["nodes"] = _addresses(nodes or len(known), base_raft_port or RAFT_PORT, base_http_port)
+    if changed := changed or shards > 0:
+        count = (nodes or len(known)) * (shards or 1)
+        content["cluster"]["nodes"] = _addresses(count, base_raft_port or RAFT_PORT, base_http_port)
         content["cluster"]["bootstrap_id"] = "node-1"
     if postgres is not None:
         content["storage"] = {**content.get("storage", {}), **postgres_settings(postgres, directory)}
@@ -132,13 +147,14 @@ def make_plan(
         changed = True
     for name in content["cluster"]["nodes"]:
         check_not_nested(directory / name)
+    shard_configs = _write_shards(directory, content, shards, files)
     if changed or source is None:
-        source = _write(directory, content)
+        source = shard_configs.get("node-1") or _write(directory, content)
     path = source.absolute()
     ports = {"etcd_port": iter(etcd_ports), "redis_cluster_port": iter(redis_cluster_ports)}
     loaded = {
         name: load_config(
-            path,
+            shard_configs.get(name, path),
             node_environment(environ),
             {"data_dir": directory, "node_id": name, **{key: next(each, None) for key, each in ports.items()}},
         )
@@ -149,17 +165,17 @@ def make_plan(
             "`fastkv cluster up` polls its nodes without TLS or credentials, which this configuration requires: "
             "start each node with `fastkv serve --config FILE --node-id NAME`, or use --secure instead"
         )
-    return ClusterPlan(path, directory, loaded, serve_options, files)
+    return ClusterPlan(path, directory, loaded, serve_options, files, shard_configs)
 
 
 def create_credentials(plan: ClusterPlan) -> None:
     """Create the certificates and the administrator's password if the cluster is secure. Raises CannotStartError."""
     if plan.secure is None:
         return
-    cluster = next(iter(plan.nodes.values())).cluster
-    hosts = [address.host for node in cluster.nodes.values() for address in (node.raft, node.http)]
     try:
-        plan.secure.create(cluster.name, hosts)
+        for cluster in plan.clusters:
+            hosts = [address.host for node in cluster.nodes.values() for address in (node.raft, node.http)]
+            plan.secure.create(cluster.name, hosts, is_shard=bool(plan.shard_configs))
     except (OSError, ValueError) as error:
         raise CannotStartError(f"cannot create the certificates in {plan.secure.directory}: {error}") from None
 
@@ -205,9 +221,21 @@ def _addresses(count: int, base_raft_port: int, base_http_port: int | None) -> d
     }
 
 
-def _write(directory: Path, content: Mapping[str, Any]) -> Path:
+def _write_shards(directory: Path, content: dict[str, Any], count: int, files: SecureFiles | None) -> dict[str, Path]:
+    """Divide the nodes into clusters, write a configuration for each, and return the file of each node."""
+    nodes, paths = list(content["cluster"]["nodes"].items()), dict[str, Path]()
+    for number in range(count):
+        name, own = f"shard-{number + 1}", dict(nodes[number * len(nodes) // count :][: len(nodes) // count])
+        sections = {"cluster": content["cluster"] | {"name": name, "nodes": own, "bootstrap_id": next(iter(own))}}
+        if files is not None:
+            sections |= files.settings(name) | {"shards": {"user": USER, "password_file": str(files.password)}}
+        paths |= dict.fromkeys(own, _write(directory, {**content, **sections}, f"{name}.yaml"))
+    return paths
+
+
+def _write(directory: Path, content: Mapping[str, Any], name: str = GENERATED_CONFIG) -> Path:
     content = {**content, "cluster": {**content["cluster"], "data_dir": str(directory)}}
-    path = directory / GENERATED_CONFIG
+    path = directory / name
     try:
         directory.mkdir(parents=True, exist_ok=True)
         path.write_text(HEADER + yaml.safe_dump(dict(content), sort_keys=False))
@@ -233,7 +261,7 @@ def check_members(plan: ClusterPlan) -> None:
     if old != names:
         raise CannotStartError(
             f"{plan.data_dir} has the data of a cluster of {', '.join(old)}, not of {', '.join(names)}: start with "
-            f"--nodes {len(old)}, choose another --data-dir, or remove that data with --clean"
+            f"--nodes {len(old)} or the same --shards, choose another --data-dir, or remove that data with --clean"
         )
     plan.data_dir.mkdir(parents=True, exist_ok=True)
     path.write_text("\n".join(names) + "\n")
@@ -311,7 +339,7 @@ def default_etcd_ports(plan: ClusterPlan) -> Sequence[int]:
     from fastkv.chaos.etcd_adapter import why_unavailable  # only `up` needs these imports
 
     first = next(iter(plan.nodes.values())).server
-    if first.raft_port != RAFT_PORT or first.etcd_port:
+    if first.raft_port != RAFT_PORT or first.etcd_port or plan.shard_configs:
         return ()
     if reason := why_unavailable():
         raise OSError(reason)

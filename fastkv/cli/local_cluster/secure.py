@@ -33,9 +33,9 @@ class SecureFiles:
     def _admin_file(self) -> Path:
         return self.directory / "first-user"
 
-    def settings(self) -> dict[str, Any]:
+    def settings(self, certificate: str = "nodes") -> dict[str, Any]:
         """Return the `tls` and `auth` sections of the configuration."""
-        cert, key = (str(self.directory / f"nodes.{kind}") for kind in ("crt", "key"))
+        cert, key = (str(self.directory / f"{certificate}.{kind}") for kind in ("crt", "key"))
         return {
             "tls": {"ca": str(self.ca), "cert": cert, "key": key},
             "auth": {"enabled": True, "admin_file": str(self._admin_file)},
@@ -50,7 +50,7 @@ class SecureFiles:
             "FASTKV_PASSWORD_FILE": str(self.password),
         }
 
-    def create(self, cluster: str, hosts: Iterable[str]) -> None:
+    def create(self, cluster: str, hosts: Iterable[str], *, is_shard: bool = False) -> None:
         """Issue the nodes' certificate. Create the CA and the password, unless an earlier start has done so.
 
         Raises OSError if a file cannot be written, and ValueError if the existing CA is invalid.
@@ -62,7 +62,9 @@ class SecureFiles:
             authority = CertificateAuthority.open(self.directory)
         else:
             authority = CertificateAuthority.create(self.directory, "fastkv local cluster", CA_DAYS)
-        authority.node(cluster, WILDCARD_NODE, hosts, NODE_DAYS)
+        issued = authority.node(cluster, WILDCARD_NODE, hosts, NODE_DAYS)
+        for suffix in (".crt", ".key") if is_shard else ():     # a certificate names one cluster
+            issued.with_suffix(suffix).replace(self.directory / f"{cluster}{suffix}")
         if not self.password.exists():
             write_atomically(self.password, f"{secrets.token_hex(16)}\n".encode(), 0o600)
         write_atomically(self._admin_file, f"{USER}:".encode() + self.password.read_bytes(), 0o600)

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from fastkv.cli.local_cluster.plan import ClusterPlan, node_environment
-from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, find_leader
+from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
 from fastkv.cli.output import Exit
 from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.server.signals import stop_signals
@@ -119,10 +119,9 @@ class Supervisor:
         while not self._stopping.is_set() and loop.time() < deadline:
             self._activity.clear()
             alive = self._running()
-            if len(alive) < self._plan.quorum:
+            if not self._plan.has_majorities(alive):
                 return None
-            addresses = {name: self._plan.nodes[name].cluster.nodes[name].http for name in alive}
-            leader = await asyncio.to_thread(find_leader, addresses, self._plan.secure)
+            leader = await asyncio.to_thread(self._plan.find_leader, alive)
             if leader is not None:
                 return leader
             with contextlib.suppress(TimeoutError):
@@ -131,7 +130,7 @@ class Supervisor:
         return None
 
     def _explain_no_leader(self) -> Exit:
-        if len(self._running()) < self._plan.quorum:
+        if not self._plan.has_majorities(self._running()):
             self._announce("too few nodes are left for a majority; see their logs above")
             return Exit.FAILED
         self._announce(f"no leader within {self._deadline_s:g} s; stopping")

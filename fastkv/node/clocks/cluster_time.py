@@ -112,6 +112,8 @@ class ClusterTime:
         self.before_expiry: Callable[[], None] = lambda: None
         """Called before each time entry. It may still `extend_grace`."""
         self._outages = Outages()
+        self.is_standby = False
+        """Whether the cluster replays another's log. It then has no time of its own, and proposes no writes."""
 
     @property
     def now_ms(self) -> int:
@@ -140,7 +142,7 @@ class ClusterTime:
     @property
     def can_propose(self) -> bool:
         """Whether this node is the leader, knows the time, and has applied the previous leaders' entries."""
-        return self._raft.role == LEADER and self._term == self._raft.term
+        return self._raft.role == LEADER and self._term == self._raft.term and not self.is_standby
 
     def _count_ns(self) -> int:
         passed = self._clock() - self._at_ns
@@ -212,6 +214,10 @@ class ClusterTime:
         self._record_lag()
         self._gossip.broadcast_soon()
 
+    def inherit(self, time_ms: int) -> None:
+        """Continue from the time of a standby's source, on the leader that is about to take slots over."""
+        self._take_over(time_ms * _MS)
+
     def tick(self, now: int) -> None:
         """Catch up or take over the time as the leader, and record the lag. Called each tick."""
         if self.can_propose:
@@ -220,7 +226,7 @@ class ClusterTime:
         elif self._is_new_leader:
             if self._term:
                 self._take_over(self._count_ns())
-            else:
+            elif not self.is_standby:
                 self._init_from_wall_clocks(now)
         self._record_lag()
 
@@ -261,6 +267,9 @@ class ClusterTime:
         """Initialize the time when no node knows it, once a majority has reported its estimate."""
         time_ms = self._median_ms(now, wall_clocks=not self._deadlines.any_pending(self.now_ms))
         if time_ms is not None:
+            slots = self._machine.table.slots
+            if slots is not None and slots.record.lag_ms:       # a new shard's nodes may not have recorded it yet
+                time_ms = min(time_ms, (self._median_ms(now, wall_clocks=True) or time_ms) - slots.record.lag_ms)
             self._take_over(time_ms * _MS)
 
     def _catch_up(self, now: int) -> None:

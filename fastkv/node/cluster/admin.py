@@ -10,6 +10,7 @@ Requests and replies are JSON objects, because they are rare and should be reada
 | `{"do": "update", "id", "raft", "http"}` | when committed |
 | `{"do": "transfer", "to"}` | when another node is the leader |
 | `{"do": "rules", …}` | when the change of users or roles is applied; see `auth_changes` |
+| `{"do": "shard", …}` | when the shard record has changed; see `service.shards.changes` |
 
 The reply's status is OK, CHANGE_REFUSED (nothing changed), INVALID_REQUEST, NO_LEADER (nothing was done), or
 OUTCOME_UNKNOWN if leadership or a link was lost before completion.
@@ -93,6 +94,8 @@ class Admin:
         self._waiting: list[_PendingChange] = []
         self._forwarded: dict[int, _ForwardedRequest] = {}
         self._last_id = raft.rng.getrandbits(62)      # random, so replies from before a restart match no new ID
+        self.handlers: dict[str, Callable[[Request, AdminCallback], object]] = {}
+        """For the requests that a higher layer executes on the leader."""
         self.busy = False
         """Whether a request may be pending. Otherwise, `poll` and `expire` need not be called."""
 
@@ -149,6 +152,8 @@ class Admin:
                 deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})    # the permission may be revoked
             elif request.get("do") == "rules":
                 self._auth_changes.submit({key: value for key, value in request.items() if key != "do"}, deliver, now)
+            elif (handler := self.handlers.get(str(request.get("do")))) is not None:
+                handler(request, deliver)
             elif request.get("do") == "transfer":
                 self._raft.transfer(_text(request, "to"), TransferReason.REQUEST)
                 self._waiting.append(_PendingChange(0, now + self._parameters.request_timeout_ticks, deliver))

@@ -15,6 +15,7 @@ from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
 CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
+NOT_FIRST_SHARD = "users and roles are changed on shard {!r}, from which the others copy them; nothing was done"
 AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
 DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
 
@@ -59,6 +60,12 @@ class AuthChanges:
         rules = self._machine.table.auth
         if self._machine.is_pinned or (self._raft.role == LEADER and not self._machine.applied_index):
             self._deferred.append(_DeferredChange(request, rules.version, deliver))
+            return
+        slots = self._machine.table.slots
+        if slots is not None and not slots.is_restored and (
+            slots.is_standby or slots.record.first != slots.record.own.name
+        ):
+            deliver(Status.MOVED, {"error": NOT_FIRST_SHARD.format(slots.record.first)})
             return
         if not self._guard.is_settled or request.get("if_version", rules.version) != rules.version:
             deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})

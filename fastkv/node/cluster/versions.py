@@ -16,6 +16,7 @@ a member reports less, and raised only while none is down.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Protocol
 
@@ -55,8 +56,9 @@ class VersionTracker:
         gossip: Gossip,
         members: KnownMembers,
         own_limits: tuple[int, ...],
+        is_splitting: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._own_limits = own_limits
+        self._own_limits, self._is_splitting = own_limits, is_splitting
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
@@ -130,6 +132,8 @@ class VersionTracker:
     def _agree(self, statuses: list[PeerStatus], *, is_complete: bool) -> tuple[int, tuple[int, ...]]:
         """Return the version and the limits that suit this node and these peers. If any is missing, neither rises."""
         current = self._raft.membership
+        if self._is_splitting():        # the source and the standby must apply entries alike
+            return current.version, current.limits
         supported = min([self.newest, *(status.protocol for status in statuses)])
         version = max(current.version, supported) if is_complete else current.version
         reported = [self._own_limits, *(status.limits for status in statuses if status.limits)]

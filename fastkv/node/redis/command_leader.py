@@ -376,6 +376,10 @@ class CommandLeader:
         elif has_more:
             self._ingress.request_wake()
 
+    def slots_changed(self) -> None:
+        """Redirect the commands that are blocked on slots which the shard has given up."""
+        self._executor.wake_moved()
+
     def _check_permissions(self) -> None:
         """Refuse the jobs that were authorized under other permissions; see `auth_guard`."""
         guard, version = self._guard, self._table.auth.version

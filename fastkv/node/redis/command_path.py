@@ -73,6 +73,8 @@ class CommandPath:
         self.ingress, self.engine = ingress, ingress.engine
         self.on_message: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
         """Receives the channel and the message of each PUBLISH by a script, and whether it was SPUBLISH."""
+        self.relay: Callable[[bytes, bytes], object] = lambda channel, message: None
+        """Receives each PUBLISH by a script that this node has executed, for the other shards."""
         self.has_subscribers: Callable[[], bool] = lambda: False
         self._feed: ChangeFeed | None = None
         self._effects = machine.table.effects
@@ -376,6 +378,8 @@ class CommandPath:
                 self._deliver(applied)
         for channel, message, sharded in messages:
             self.on_message(channel, message, sharded)
+            if not sharded and self._raft.leader_state is not None and self._applied_term == self._raft.term:
+                self.relay(channel, message)
         if self._machine.applied_term != self._applied_term:
             self._applied_term = self._machine.applied_term
             for pending in self._attempts():

@@ -139,6 +139,8 @@ class PopRecovery:
             _log_loss(command, "the node is stopping")
 
     def _recover_gone_holders(self) -> None:
+        if self._machine.table.shard.position:      # on a standby, the holders are the source's nodes
+            return
         if self._searched_term != self._raft.term:
             self._searched_term, self._missed_since = self._raft.term, {}
             self._kept.find_holders()

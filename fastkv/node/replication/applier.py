@@ -33,7 +33,7 @@ def _joined(segments: list[Segment], table: Table) -> list[Segment]:
 
 
 class Applier:
-    """The queue of committed entries. `on_membership` and `on_auth_change` are called after such entries apply."""
+    """The queue of committed entries. The `on_…` functions are called after such entries apply."""
 
     def __init__(
         self,
@@ -43,6 +43,7 @@ class Applier:
         time: ClusterTime,
         on_membership: Callable[[], None],
         on_auth_change: Callable[[], None],
+        on_shard_change: Callable[[], None],
         is_log_restarting: Callable[[], bool],
     ) -> None:
         self._raft = raft
@@ -51,6 +52,7 @@ class Applier:
         self._time = time
         self._on_membership = on_membership
         self._on_auth_change = on_auth_change
+        self._on_shard_change, self._slots = on_shard_change, machine.table.slots
         self._is_log_restarting = is_log_restarting
         self._auth_version = machine.table.auth.version
         self.committed: deque[Segment] = deque()
@@ -80,6 +82,9 @@ class Applier:
             if machine.table.auth.version != self._auth_version:
                 self._auth_version = machine.table.auth.version
                 self._on_auth_change()
+            if machine.table.slots is not self._slots:
+                self._slots = machine.table.slots
+                self._on_shard_change()
             self._raft.applied(machine.applied_index)
             if was_applying:
                 machine.disk_reader.serve_deferred()

@@ -103,7 +103,10 @@ class SnapshotInstaller:
         if self.restarting:
             return
         raft, log, durable = self._raft, self._log, self._machine.checkpointer.stored_index
-        raft.log.evict(min(raft.low_water, raft.applied_index))
+        slots = self._machine.table.slots
+        split = None if slots is None or slots.is_standby else slots.record.split
+        needed_after = raft.low_water if split is None else min(raft.low_water, split.index)
+        raft.log.evict(min(needed_after, raft.applied_index))
         if durable <= raft.log.base_index:
             return
         if raft.low_water < durable:
@@ -111,6 +114,8 @@ class SnapshotInstaller:
             if awaits_follower:       # on a short disk, the writers wait instead
                 kept = max(LAGGING_MEMBER_FACTOR * self._keep_bytes, STORE_FACTOR * self._store.bytes_on_disk)
             durable = min(durable, max(raft.low_water, log.retention_index(kept)))
+        if split is not None:       # for the standby
+            durable = min(durable, max(split.index, log.retention_index(limit_bytes)))
         log.compact(durable)
         base_index = log.first_index - 1
         if raft.log.base_index < base_index:

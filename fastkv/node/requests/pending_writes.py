@@ -36,7 +36,7 @@ class RemoteReceiver:
 
     node_id: str
     forward_id: int
-    send: Callable[[str, int, int, bytes], None]
+    send: Callable[[str, int, int, bytes], object]
     """`send(node_id, forward_id, status, results)`"""
     results: list[bytes] = field(default_factory=list)
     missing: int = 0
@@ -70,6 +70,8 @@ class WaitingBatch:
         """The minimum protocol version that the batch requires."""
         self.stamp = 0
         """The stamp of the auth version that authorized it; see `auth_guard`."""
+        self.is_own = False
+        """Whether it comes from the leader itself, not from clients."""
 
 
 @dataclass(slots=True)

@@ -15,6 +15,8 @@ deletion. TTLs are thus exact to the millisecond for readers, and a key that one
 for another.
 
 A read of a large value is postponed while there is no memory for its reply. The rest of its batch is served.
+
+A standby leaves the reads of keys in the ingress until it has taken its slots over, and serves only `confirm`.
 """
 
 from __future__ import annotations
@@ -79,6 +81,8 @@ class ReadPath:
         """The confirmed reads that wait for memory, by their deadline."""
         self._postponed_count = 0
         self._excess = ReadBatch()
+        self._confirmations: ReadBatch | None = None
+        self._held_since = 0
         self._deadline = parameters.request_timeout_ticks
         """Of the batch that is being served, or else of a read that arrives now."""
         ingress.postpone = self._postpone
@@ -95,12 +99,23 @@ class ReadPath:
         """Whether a read waits for the next `expire`."""
         return bool(self._postponed) or (self._request is not None and self._request.refused)
 
+    def confirm(self, serve: Callable[[], None], fail: Callable[[int], None]) -> None:
+        """Call `serve` after a read round, or `fail` with a status. `serve` must not read keys."""
+        if self._time.is_standby:
+            self._confirmations = self._confirmations or ReadBatch()
+            self._confirmations.add_task(serve, fail)
+            self._ingress.request_wake()
+        else:
+            self._ingress.add_read_task(serve, fail)
+
     def start(self, now: int) -> None:
         """Request a read index for the reads that the lease does not serve. One request is in flight at a time."""
-        if self._request is not None or not self._ingress.reads_waiting:
+        if self._request is not None or (self._confirmations is None and not self._ingress.reads_waiting):
             return
-        parameters = self._parameters
-        if not self._raft.has_leader_lease(self._clock()):
+        parameters, batch = self._parameters, self._confirmations
+        if batch is not None or self._time.is_standby:
+            self._confirmations = None
+        elif not self._raft.has_leader_lease(self._clock()):
             batch = self._ingress.take_reads()
         elif parameters.lease_reads:
             return
@@ -200,7 +215,8 @@ class ReadPath:
     def has_lease(self) -> bool:
         """Return whether the state is known to include every write that has been acknowledged by now."""
         raft = self._raft
-        return raft.applied_index >= raft.commit_index and raft.has_leader_lease(self._clock())
+        is_current = raft.applied_index >= raft.commit_index and not self._time.is_standby
+        return is_current and raft.has_leader_lease(self._clock())
 
     def serve_by_lease(self, now: int) -> None:
         """Serve lease reads without a round: those that request it, or all of them with `lease_reads`.
@@ -230,6 +246,10 @@ class ReadPath:
                 self._fail(request, Status.NO_LEADER)
             elif (request.refused and has_leader) or now - request.sent_tick >= self._parameters.read_retry_ticks:
                 self._send_request(now)
+        if not (self._time.is_standby and self._ingress.reads_waiting):
+            self._held_since = now
+        elif now - self._held_since >= self._parameters.leader_wait_ticks:
+            self._fail_queued(Status.NO_LEADER)
         self._deadline = now + self._parameters.request_timeout_ticks
         self._resume_postponed()
         for position in range(len(self._confirmed) - 1, -1, -1):
@@ -249,6 +269,12 @@ class ReadPath:
         self._machine.disk_reader.fail_deferred(status)
         self._machine.long_reads.fail_all(status)
         self._machine.history.fail_reads(status)
+        self._fail_queued(status)
+        confirmations, self._confirmations = self._confirmations, None
+        if confirmations is not None:
+            confirmations.fail(status)
+
+    def _fail_queued(self, status: int) -> None:
         queued = self._ingress.take_reads()
         if queued is not None:
             queued.fail(status)

@@ -17,12 +17,14 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from fastkv._core.codes import Status
-from fastkv._core.internal_key import internal_key, internal_range
+from fastkv._core.internal_key import internal_key, internal_range, split_key
 from fastkv._core.marks import mark
 from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.changes.watch_index import WatchGroup, WatchIndex
+from fastkv._core.state.shards.slots import Slots, moved_message
 from fastkv.kv.change_history import ChangeRun
 from fastkv.kv.state_machine import StateMachine
+from fastkv.shard_map import slot_of, slot_of_range
 
 CATCH_UP_CHUNK_BYTES = 256 << 10
 """The bytes of history that are scanned for one watch at a time."""
@@ -38,6 +40,8 @@ MAX_QUEUED_BYTES = 32 << 20
 """Above this size, the queue is drained regardless of the limit per pump."""
 MAX_COLLECTED_BYTES = 64 << 20
 """The events that one pump encodes for all groups together."""
+
+MANY_SLOTS = b"shards have no common order of changes: watch one key, or a prefix that includes a {tag}"
 
 WatchCallback = Callable[[int, int, bytes], None]
 """`notify(status, revision, events)`. OK delivers all changes up to `revision`; any other status ends the watch."""
@@ -66,6 +70,20 @@ class WatchFilter(NamedTuple):
             return self._replace(start=internal_key(db, self.start))
         start, end = internal_range(db, self.start, self.end)
         return self._replace(start=start, end=end)
+
+
+def _refusal(watch_filter: WatchFilter, slots: Slots | None) -> tuple[int, bytes] | None:
+    """Return a status and a message if this shard does not have all keys of a filter."""
+    if slots is None or not slots.is_partial or watch_filter.notifications:
+        return None
+    if slots.is_restored:
+        return Status.NO_SLOTS, b""
+    db, start = split_key(watch_filter.start)
+    if watch_filter.end is not None:
+        end_db, end = split_key(watch_filter.end)
+        if end_db != db or slot_of_range(start, end) is None:
+            return Status.SHARDED, MANY_SLOTS
+    return None if slots.serves(start) else (Status.MOVED, moved_message(slot_of(start)))
 
 
 @dataclass(slots=True, eq=False)
@@ -147,7 +165,9 @@ class WatchRegistry:
         """
         revision, history = self._machine.revision, self._machine.history
         begin = revision if after is None else after
-        if len(self._all) >= self._limit:
+        if (refusal := _refusal(watch_filter, self._machine.table.slots)) is not None:
+            notify(refusal[0], 0, refusal[1])
+        elif len(self._all) >= self._limit:
             notify(Status.TOO_MANY_WATCHES, 0, b"")
         elif begin > revision:
             notify(Status.FUTURE_REVISION, revision, b"")
@@ -353,6 +373,13 @@ class WatchRegistry:
             self._enqueue(Delivery(None, quiet, revision, revision, b""))       # it must follow the queued events
         while self._queue:
             self._send_queued()
+
+    def end_moved(self) -> None:
+        """End the watches on slots that the shard has just given up."""
+        for watch in list(self._all):
+            if (refusal := _refusal(watch.watch_filter, self._machine.table.slots)) is not None and watch in self._all:
+                self.cancel(watch)
+                watch.notify(refusal[0], 0, refusal[1])
 
     def restart(self) -> None:
         """Close all watches after a snapshot has replaced the state, so that they catch up from the history again."""

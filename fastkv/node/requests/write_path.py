@@ -9,6 +9,7 @@ This module routes batches and their results. `pending_writes` tracks the batche
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Opcode, Status
@@ -110,6 +111,13 @@ class WritePath:
         arrived.version, arrived.stamp = version, self._guard.stamp
         self._route(arrived)
 
+    def submit_own(self, batch: EntryBatch, done: Callable[[int, bytes], object], now: int) -> None:
+        """Accept entries that this leader has created, even on a standby. `done` receives a status and the results."""
+        receiver = RemoteReceiver("", 0, lambda _, __, status, results: done(status, results), missing=batch.count)
+        arrived = self._new_waiting_batch(batch, receiver, now)
+        arrived.stamp, arrived.is_own = self._guard.stamp, True
+        self._route(arrived)
+
     def _new_waiting_batch(self, batch: EntryBatch, waiters: Waiters | RemoteReceiver, now: int) -> WaitingBatch:
         parameters = self._parameters
         return WaitingBatch(batch, waiters, now + parameters.leader_wait_ticks, now + parameters.request_timeout_ticks)
@@ -136,6 +144,8 @@ class WritePath:
 
     def _can_propose(self, waiting: WaitingBatch) -> bool:
         if waiting.batch.needs_time and not self._time.can_propose:
+            return False
+        if self._time.is_standby and not waiting.is_own:
             return False
         if waiting.stamp and not self._guard.is_settled:
             return False

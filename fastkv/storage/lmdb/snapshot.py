@@ -27,9 +27,11 @@ import json
 import os
 import shutil
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 import lmdb
 from xxhash import xxh3_64
@@ -294,6 +296,16 @@ def set_meta(directory: Path, meta: StoreMeta, identity: bytes) -> None:
         with environment.begin(db=meta_db, write=True) as transaction:
             transaction.put(META_KEY, encode_meta(meta, is_extended=is_extended))
             transaction.put(IDENTITY_KEY, identity)
+
+
+@contextmanager
+def edit_system_records(directory: Path) -> Iterator[Any]:
+    """Yield a write transaction on the system records of a store that is not open elsewhere."""
+    with (
+        lmdb.open(str(directory), max_dbs=NAMED_DATABASES, map_size=_map_bytes(directory), lock=False) as environment,
+        environment.begin(db=environment.open_db(b"sessions", create=False), write=True) as transaction,
+    ):
+        yield transaction
 
 
 def _map_bytes(directory: Path) -> int:

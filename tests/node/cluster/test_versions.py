@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import OPEN_SESSION, CompareTarget, Kind, Opcode, Relation, Status
+from fastkv._core.codes import LIMITS_MIN_VERSION, OPEN_SESSION, CompareTarget, Kind, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
 from fastkv.node.cluster.versions import check_version_supported
@@ -151,7 +151,7 @@ def test_the_first_entry_has_the_version_that_all_members_support(version: int) 
     first = Membership.decode(bench.machine.membership)
     assert (bench.machine.applied_index, first.version, bench.node.status().cluster_version) == (1, version, version)
     assert [member.disk for member in first.members] == [1, 2, 3]
-    assert bool(first.limits) == (version == PROTOCOL_VERSION)
+    assert bool(first.limits) == (version >= LIMITS_MIN_VERSION)
 
 
 @pytest.mark.parametrize("version", [3, PROTOCOL_VERSION], ids=["pinned and down", "never connected"])

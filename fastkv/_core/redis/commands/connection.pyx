@@ -46,6 +46,7 @@ cdef int publish(Context c, Arguments arguments) except -1:
         raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
     if sharded:                     # an older node would deliver it as an ordinary message
         c.require_protocol_9(b"SPUBLISH in a transaction or script")
+        c.check_slot(arguments.at(1))
     if not c.has_collections:
         raise Abort(
             b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "

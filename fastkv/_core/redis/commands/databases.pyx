@@ -25,6 +25,7 @@ from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.shards.slots cimport UNCHECKED, hash_slot
 
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
@@ -90,6 +91,8 @@ cdef class Search:
         self.start, self.end = prefix or FIRST_KEY, prefix_end(prefix)
         c.authorize_range(c.db, self.start, self.end, c.access)
         require_range_reads(c.workspace)
+        if c.workspace.table.slots is not None and c.workspace.table.slots.is_restored:
+            raise Abort(c.shared.redirect(0), Status.NO_SLOTS)
 
     cdef bytes read(self, bytes start, int64_t limit):
         """Examine `limit` applied keys from `start`, and changed ones among them. Return the last if more follow."""
@@ -139,6 +142,8 @@ cdef class Search:
         return 0
 
     cdef int add(self, bytes key, uint8_t key_type, uint64_t lease) except -1:
+        if self.c.workspace.table.slots is not None and not self.c.workspace.table.slots.has(hash_slot(borrow(key))):
+            return 0
         if lease and not self.with_expired and self.c.workspace.is_expired(lease):
             if self.c.workspace.on_expired == WAIT_FOR_EXPIRY:
                 # A long read keeps its time when it is retried, so the log catches up although keys keep expiring.
@@ -257,7 +262,7 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
     cdef int64_t count = 0
     cdef list searches = []
     cdef Search search
-    cdef int db
+    cdef int db, slot = c.slot
     if arguments.count > 2 or (arguments.count == 2 and arguments[1].lower() not in (b"sync", b"async")):
         raise ReplyError(SYNTAX)
     for db in range(first_db, stop_db):
@@ -271,13 +276,13 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
         search.read(FIRST_KEY, UNLIMITED)
         searches.append(search)
     for db, search in enumerate(searches, first_db):        # only now, because each search visits all changed keys
-        c.db = db
+        c.db, c.slot = db, UNCHECKED
         for key in search.found:
             if c.delete(borrow(key)) and not c.is_nested:      # the same events as from a range deletion
                 c.notify(borrow(key), EVENT_DEL)
                 if c.workspace.held_bytes - c.workspace.request_bytes > MAX_DIRECT_FLUSH_BYTES:
                     raise Abort(NEEDS_RANGES)
-    c.db, c.footprint = selected, c.footprint or Footprint()
+    c.db, c.slot, c.footprint = selected, slot, c.footprint or Footprint()
     c.footprint.has_flushed = True
     return c.reply.ok()
 

@@ -36,6 +36,7 @@ cdef class FrozenKeyspace(Keyspace):
         self.store_lookup, self.fetch_queue, self.blocking = table.store_lookup, [], True
         self.history, self.usage, self.quotas, self.recency = table.history, table.usage, table.quotas, table.recency
         self.limits, self.slice_work = table.limits, table.slice_work // SLICE_SHARE
+        self.slots, self.payload = table.slots, WriteBuffer()
         self.leases = Leases()      # only for the log's time
         self.leases.set_time(table.leases.time_ms)
         self.leases.settled_ms = table.leases.settled_ms

@@ -2,7 +2,7 @@
 
 import { ApiError, overview, user } from './api.js';
 import { Chart } from './chart.js';
-import { showBanners, showLive, showMembers, showSpace, showTiles } from './cluster.js';
+import { showBanners, showLive, showMembers, showShards, showSpace, showTiles } from './cluster.js';
 import { Diagnosis } from './diagnosis.js';
 import { $, formatMs, formatShort, setText } from './dom.js';
 import { History } from './history.js';
@@ -73,6 +73,7 @@ function show() {
   setText($('about'), `fastkv ${view.version}. All data comes from ${health.node}; no other node is contacted.`);
   showTiles(view, history);
   showMembers(view, history);
+  showShards(view);
   showSpace(view);
   const samples = history.from(Chart.start(view.now_ms));
   throughput.show(samples, view.now_ms);

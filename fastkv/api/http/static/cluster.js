@@ -1,4 +1,4 @@
-// The tables of members and of data, the summary tiles and the warning banners.
+// The tables of members, shards and data, the summary tiles and the warning banners.
 
 import { $, el, formatBytes, formatDuration, formatInt, formatMs, formatShort, reconcile, setText } from './dom.js';
 
@@ -67,6 +67,27 @@ function memberRow(member) {
       el('span', { class: 'here', title: 'The node that serves this page' }, 'this node'), el('small')),
     el('td', { role: 'cell', 'data-label': 'Role' }, el('span', { class: 'chip' })),
     number('Term'), number('Lag'), number('Round trip'), number('Applied'), number('Reads/s'), number('Writes/s'));
+}
+
+/** Show all shards, each with a link to its own console. */
+export function showShards({ shards, cluster }) {
+  $('shards-card').hidden = !shards.length;
+  reconcile($('shards'), shards, ({ name }) => name, shardRow, ({ children: cells }, shard) => {
+    const [link, here] = cells[0].children;
+    link.href = `//${shard.nodes[0]?.http ?? location.host}/console`;
+    here.hidden = shard.name !== cluster;
+    setText(cells[1], shard.state);
+    cells[1].className = ['unreachable', 'released'].includes(shard.state) ? 'bad' : '';
+    setText(cells[2], shard.leader ?? UNKNOWN);
+    setText(cells[3], shard.slots.replaceAll(',', ', ') || UNKNOWN);
+  });
+}
+
+function shardRow({ name }) {
+  return el('tr', { role: 'row' },
+    el('th', { role: 'rowheader', scope: 'row' }, el('a', { class: 'id' }, name),
+      el('span', { class: 'here' }, 'this shard')),
+    ...['State', 'Leader', 'Slots'].map((label) => el('td', { role: 'cell', 'data-label': label })));
 }
 
 /** Show the live bytes and the quota of each database in use. */

@@ -1,12 +1,11 @@
-"""The Redis Cluster protocol for a single shard, on `server.redis_cluster_port` (docs/adr/0081).
+"""The Redis Cluster protocol, on `server.redis_cluster_port` (docs/adr/0081).
 
-One node is reported as the primary of all slots, and the others as its replicas. That only tells clients where to
-connect: every node still executes commands on any keys.
+One node of each shard is reported as its primary, and the others as replicas. That only tells clients where to connect:
+every node executes commands on its shard's keys. An ordinary cluster appears as one shard with all slots.
 """
 
 from __future__ import annotations
 
-from binascii import crc_hqx
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -19,18 +18,19 @@ from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import OK, CommandError, Reply, printable
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session, SessionHandler
-from fastkv.api.redis.shard import Shard, ShardNode, describe_shard
+from fastkv.api.redis.shard import Shard, ShardNode, describe_others, describe_shard
+from fastkv.api.redis.slots import check_slot
 from fastkv.service.results import Page
 from fastkv.service.slices import pause
+from fastkv.shard_map import SLOT_COUNT, format_slots, ranges_of, slot_of
 from fastkv.wire.requests import Range
 
-SLOT_COUNT = 16384
 PAGE_KEYS = 1000
 DISABLED = "ERR This instance has cluster support disabled"
 NO_PRIMARY = "CLUSTERDOWN this node cannot serve and knows no node that can; query another node"
 REFUSED = {
-    "addslots addslotsrange delslots delslotsrange flushslots setslot": "one shard has all slots",
-    "bumpepoch set-config-epoch": "the epoch is the Raft term",
+    "addslots addslotsrange delslots delslotsrange flushslots setslot": "use `fastkv shard`",
+    "bumpepoch set-config-epoch": "the cluster sets its own epoch",
     "failover": "stop the primary to move its clients, or use `fastkv leader transfer` to move the leader",
     "forget reset": "use `fastkv member remove`",
     "meet replicate": "use `fastkv member add`",
@@ -38,14 +38,8 @@ REFUSED = {
 """The subcommands that change a Redis Cluster, each with the reason or the alternative."""
 
 
-def slot_of(key: bytes) -> int:
-    """Return the hash slot of a key. If the key has a non-empty tag in braces, only the tag counts."""
-    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
-    return crc_hqx(tag if tag and closed else key, 0) % SLOT_COUNT
-
-
 def _own_id(session: Session) -> str:
-    return cluster_id(session.service.config, session.service.config.node_id)
+    return cluster_id(session.service.config.cluster.name, session.service.config.node_id)
 
 
 def other_primary(session: Session) -> ShardNode | None:
@@ -56,6 +50,7 @@ def other_primary(session: Session) -> ShardNode | None:
 
 def redirect_to_primary(session: Session, key: bytes) -> None:
     """Raise MOVED on a replica. It makes a client send its next commands for this key to the same node."""
+    check_slot(session, [key])
     if (primary := other_primary(session)) is not None:
         raise CommandError(f"MOVED {slot_of(key)} {primary.address.host}:{primary.address.port}")
 
@@ -66,27 +61,40 @@ def _require_primary(shard: Shard) -> ShardNode:
     return shard.primary
 
 
-def _find_node(shard: Shard, node_id: bytes) -> ShardNode:
-    for node in shard.nodes:
-        if node.id.encode() == node_id:
-            return node
+def _all_shards(session: Session) -> list[Shard]:
+    """Return the shards in slot order. Among several, this one keeps a primary even if it cannot serve."""
+    own, others = describe_shard(session.clients), describe_others(session.service)
+    if others and own.primary is None and own.nodes:
+        itself = next((node for node in own.nodes if node.id == _own_id(session)), own.nodes[0])
+        primary = itself._replace(is_online=True)
+        own = own._replace(primary=primary, nodes=[primary if node is itself else node for node in own.nodes])
+    return sorted([own, *others], key=lambda shard: shard.slots & -shard.slots)
+
+
+def _find_node(session: Session, node_id: bytes) -> tuple[Shard, ShardNode]:
+    for shard in _all_shards(session):
+        for node in shard.nodes:
+            if node.id.encode() == node_id:
+                return shard, node
     raise CommandError(f"ERR Unknown node {printable(node_id)}")
 
 
 async def slots(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLUSTER SLOTS: return the range of all slots, with its primary and the replicas that are online."""
-    shard = describe_shard(session.clients)
-    nodes = [_require_primary(shard), *(node for node in shard.replicas if node.is_online)]
-    entries: list[Reply] = [[node.address.host.encode(), node.address.port, node.id.encode(), {}] for node in nodes]
-    return [[0, SLOT_COUNT - 1, *entries]]
+    """CLUSTER SLOTS: return each range of slots, with its primary and the replicas that are online."""
+    found: dict[int, Reply] = {}
+    for shard in _all_shards(session):
+        nodes = [_require_primary(shard), *(node for node in shard.replicas if node.is_online)]
+        entries: list[Reply] = [[node.address.host.encode(), node.address.port, node.id.encode(), {}] for node in nodes]
+        found |= {first: [first, last, *entries] for first, last in ranges_of(shard.slots)}
+    return [found[first] for first in sorted(found)]
 
 
 async def shards(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLUSTER SHARDS: describe the single shard and all its nodes."""
-    shard, tls = describe_shard(session.clients), session.service.config.tls
+    """CLUSTER SHARDS: describe each shard and all its nodes."""
+    tls = session.service.config.tls
     port_names = [b"port"] * (not tls.enforced) + [b"tls-port"] * tls.enabled
 
-    def describe(node: ShardNode) -> Reply:
+    def describe(shard: Shard, node: ShardNode) -> Reply:
         return {
             b"id": node.id.encode(),
             **dict.fromkeys(port_names, node.address.port),
@@ -97,8 +105,13 @@ async def shards(session: Session, arguments: Sequence[bytes]) -> Reply:
             b"health": b"online" if node.is_online else b"fail",
         }
 
-    nodes = [describe(node) for node in (_require_primary(shard), *shard.replicas)]
-    return [{b"slots": [0, SLOT_COUNT - 1], b"nodes": nodes}]
+    return [
+        {
+            b"slots": [slot for run in ranges_of(shard.slots) for slot in run],
+            b"nodes": [describe(shard, node) for node in (_require_primary(shard), *shard.replicas)],
+        }
+        for shard in _all_shards(session)
+    ]
 
 
 def _format_node(session: Session, shard: Shard, node: ShardNode) -> str:
@@ -113,30 +126,29 @@ def _format_node(session: Session, shard: Shard, node: ShardNode) -> str:
         f"{node.address.host}:{node.address.port}@{node.peer_port}",
         flags,
         "-" if node == primary else primary.id,
-        f"0 0 {shard.term}",
+        f"0 0 {shard.epoch}",
         "connected" if node.is_online else "disconnected",
     ]
-    return " ".join([*fields, f"0-{SLOT_COUNT - 1}"] if node == primary else fields)
+    return " ".join(fields + format_slots(shard.slots).replace(",", " ").split() if node == primary else fields)
 
 
 async def list_nodes(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLUSTER NODES: describe each node in one line."""
-    shard = describe_shard(session.clients)
-    nodes = (_require_primary(shard), *shard.replicas)
-    return "".join(f"{_format_node(session, shard, node)}\n" for node in nodes).encode()
+    nodes = [(shard, node) for shard in _all_shards(session) for node in (_require_primary(shard), *shard.replicas)]
+    return "".join(f"{_format_node(session, shard, node)}\n" for shard, node in nodes).encode()
 
 
 async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLUSTER REPLICAS node-id: describe the replicas of the primary."""
-    shard = describe_shard(session.clients)
-    if _require_primary(shard) != _find_node(shard, arguments[0]):
+    shard, named = _find_node(session, arguments[0])
+    if _require_primary(shard) != named:
         raise CommandError("ERR The specified node is not a master")
     return [_format_node(session, shard, node).encode() for node in shard.replicas]
 
 
 async def count_failure_reports(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLUSTER COUNT-FAILURE-REPORTS node-id: return 1 if this node lists that node as failed, and otherwise 0."""
-    return int(not _find_node(describe_shard(session.clients), arguments[0]).is_online)
+    return int(not _find_node(session, arguments[0])[1].is_online)
 
 
 async def links(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -144,7 +156,7 @@ async def links(session: Session, arguments: Sequence[bytes]) -> Reply:
     return [
         {
             b"direction": b"to",
-            b"node": cluster_id(session.service.config, name).encode(),
+            b"node": cluster_id(session.service.config.cluster.name, name).encode(),
             b"create-time": link.created_ms,
             b"events": b"rw" if link.unsent_bytes else b"r",
             b"send-buffer-allocated": link.unsent_bytes,
@@ -156,18 +168,18 @@ async def links(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLUSTER INFO: report whether the cluster can serve, as far as this node knows."""
-    shard = describe_shard(session.clients)
-    served = SLOT_COUNT if shard.primary else 0
+    known = _all_shards(session)
+    served = sum(shard.slots.bit_count() for shard in known if shard.primary)
     fields = {
         "state": "ok" if served else "fail",
         "slots_assigned": SLOT_COUNT,
         "slots_ok": served,
         "slots_pfail": 0,
         "slots_fail": SLOT_COUNT - served,
-        "known_nodes": len(shard.nodes),
-        "size": 1,
-        "current_epoch": shard.term,
-        "my_epoch": shard.term,
+        "known_nodes": sum(len(shard.nodes) for shard in known),
+        "size": sum(shard.slots > 0 for shard in known),
+        "current_epoch": max(shard.epoch for shard in known),
+        "my_epoch": describe_shard(session.clients).epoch,
         "stats_messages_sent": 0,       # there is no cluster bus
         "stats_messages_received": 0,
     }
@@ -181,8 +193,8 @@ async def my_id(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def my_shard_id(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLUSTER MYSHARDID: return the ID of the single shard."""
-    return cluster_id(session.service.config, "").encode()      # no node has an empty ID
+    """CLUSTER MYSHARDID: return the ID of this node's shard."""
+    return cluster_id(session.service.config.cluster.name, "").encode()      # no node has an empty ID
 
 
 async def save_config(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -236,7 +248,7 @@ async def get_keys_in_slot(session: Session, arguments: Sequence[bytes]) -> Repl
 
 
 async def asking(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """ASKING: do nothing, because slots never migrate."""
+    """ASKING: do nothing, because slots move atomically."""
     return OK
 
 

@@ -93,6 +93,8 @@ async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) ->
     result: WriteResult | TxnResult | None
     if len(ranges) == 1:
         result = await try_service(lambda done: kv.write(caller, ranges[0], done), Status.TOO_MANY_KEYS)
+    elif session.service.shards.local.slots is not None:        # a transaction has one slot
+        return False
     else:
         result = await try_service(lambda done: kv.transact(caller, Txn(then=ranges), done), Status.TOO_MANY_KEYS)
     return result is not None
@@ -112,6 +114,8 @@ async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: in
             # The page's last key is left to the next batch, because the key after it may be too long for a bound.
             batch = DeleteRange(start, names[-1] if cursor else keys.end, keys.db)
             if batch.start != batch.end and not await _delete_atomically(session, [batch]):
+                if batch_size == 1:
+                    raise CommandError("ERR the shard is deleting the keys of a split; retry afterwards")
                 await _delete_in_batches(session, batch, max(1, batch_size // 2))
         except CommandError as error:
             if error.code not in _TRANSIENT or now() - progressed_at >= BATCH_PATIENCE_S:

@@ -29,6 +29,7 @@ from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.slots import check_slot
 from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.slices import SMALL_STEPS, pause
@@ -60,6 +61,8 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
         session.require_permission(command.permission)
     if command.in_engine:
         session.require_db()
+    if command.name == "spublish":
+        check_slot(session, arguments[1:2])
     if problem := session.queue.exceeded_limit(sum(map(len, arguments)), len(arguments)):
         raise CommandError(f"ERR {problem.decode()}")
     if not session.queue.has_failed:
@@ -210,6 +213,8 @@ async def _run_in_engine(session: Session, steps: Sequence[Step], watched: Watch
 
 def aborted(error: CommandError) -> CommandError:
     """Return the reply of an EXEC that has done nothing because of an error."""
+    if str(error).startswith(("MOVED ", "CROSSSLOT ")):     # cluster clients act on these
+        return error
     reason = str(without_retry(error)).removeprefix("ERR ")
     return CommandError(f"EXECABORT Transaction discarded because of: {reason}", error.code)
 

@@ -82,7 +82,7 @@ def _describe_master(session: Session, topology: Topology) -> Mapping[bytes, Rep
         "num-other-sentinels": len(topology.nodes.keys() - {status.node_id}),
         "quorum": _quorum(topology),
     }
-    run_id = cluster_id(config, chosen.node_id)
+    run_id = cluster_id(config.cluster.name, chosen.node_id)
     return _describe(config.cluster.name, chosen.address, run_id, "master", more, is_up=topology.is_current)
 
 
@@ -114,7 +114,7 @@ async def sentinels(session: Session, arguments: Sequence[bytes]) -> Reply:
         if listed is not None and node.node_id != topology.status.node_id:
             # If a node that is cut off called the others down, Redisson would forget them and query only that node.
             is_up = node.health != Health.DOWN or not topology.is_current
-            run_id = cluster_id(session.service.config, node.node_id)
+            run_id = cluster_id(session.service.config.cluster.name, node.node_id)
             described.append(_describe(node.node_id, listed, run_id, "sentinel", {}, is_up=is_up))
     return described
 
@@ -132,7 +132,7 @@ async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:
             "slave-priority": 100,
             "slave-repl-offset": node.offset,
         }
-        run_id = cluster_id(session.service.config, node.node_id)
+        run_id = cluster_id(session.service.config.cluster.name, node.node_id)
         return _describe(str(node.address), node.address, run_id, "slave", more, is_up=node.is_up)
 
     return [describe(node) for node in listed_replicas(session, topology)]
@@ -140,7 +140,7 @@ async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def own_id(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL MYID: return this sentinel's ID."""
-    return cluster_id(session.service.config, session.service.config.node_id).encode()
+    return cluster_id(session.service.config.cluster.name, session.service.config.node_id).encode()
 
 
 async def check_quorum(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -18,6 +18,7 @@ from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.glob import literal_prefix
 from fastkv._core.state.changes.key_events import EVENT_NAMES
+from fastkv._core.state.shards.slots import Slots
 from fastkv.api.memory_costs import watch_bytes
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matches
@@ -111,14 +112,16 @@ class KeyspaceSubscription:
         self._cancels, self._memory_bytes = [], 0
 
     def _notify(self, events: Events) -> None:
-        for channel, message in _messages(events):
+        for channel, message in _messages(events, self._session.service.shards.local.slots):
             if self._matches(channel):
                 head = (b"pmessage", self._name) if self._by_pattern else (b"message",)
                 self._session.subscriber.send(*head, channel, message)
 
 
-def _messages(events: Events) -> Iterator[tuple[bytes, bytes]]:
+def _messages(events: Events, slots: Slots | None) -> Iterator[tuple[bytes, bytes]]:
     for event, db, key in events.notifications():
+        if slots is not None and not slots.serves(key):     # it has expired before the sweep
+            continue
         word = EVENT_NAMES[event]
         yield KEYSPACE_PREFIX % db + key, word
         yield KEYEVENT_PREFIX % db + word, key

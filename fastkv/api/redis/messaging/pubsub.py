@@ -2,7 +2,7 @@
 
 Publishing requires write permission, and subscribing read permission, on the channel or on the key of that name in
 database 0. Channels themselves belong to no database.
-Shard channels differ only in having their own names and commands, because all nodes form one shard.
+Shard channels have their own names and commands, and belong to a hash slot. Other messages reach all shards.
 See `keyspace_notifications` for the channels that report changes to keys.
 """
 
@@ -31,6 +31,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.slots import check_slot
 from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
@@ -81,6 +82,7 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SPUBLISH channel message: send a message to a shard channel on all nodes. Return the number of receivers."""
     await session.require_version(SHARD_CHANNEL_MIN_VERSION, "SPUBLISH")
+    check_slot(session, arguments[:1])
     return await _publish(session, arguments[0], arguments[1], sharded=True)
 
 
@@ -99,6 +101,8 @@ def send(session: Session, channel: bytes, message: bytes, sharded: bool = False
     """Send a message whose turn has come, and return the number of receivers. Raise CommandError if it is denied."""
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     session.service.publish(channel, message, session.state.publish_after, sharded=sharded)
+    if not sharded:
+        session.service.shards.topology.publish(channel, message)
     local = session.clients.channels.deliver_local(channel, message, sharded)
     return local + session.clients.counts.remote_receiver_count(channel, sharded)
 
@@ -163,6 +167,8 @@ async def _subscribe(session: Session, names: Sequence[bytes], kind: Subscriptio
     if new := [name for name in new if not _is_for_events(session, name, kind)]:
         await session.clients.script_messages.skip_old()
     prepared = await _prepare(session, new, kind)
+    if kind == SHARD_CHANNEL:
+        check_slot(session, names)
 
     def subscribe_each() -> Iterator[Reply]:
         for name in names:

@@ -45,6 +45,8 @@ def follow_redis(
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)    # a cutover must end its pause
     try:
         with RespClient(endpoints, timeout_s) as client:
+            if client.shards:
+                raise FollowError("--follow needs an unsharded cluster: run `fastkv shard init` after the cutover")
             target = Target(client, choice, "ending" if cutover or detach else "following", progress.warn)
             with closing(Follower(primary, target, choice, progress)) as follower:
                 if detach:

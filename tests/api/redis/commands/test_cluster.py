@@ -101,7 +101,7 @@ def test_a_node_that_is_down_is_listed_as_failed(client: Client, view) -> None:
 
 def test_a_change_of_the_cluster_is_refused_with_the_alternative(client: Client) -> None:
     assert "`fastkv member add`" in str(client("cluster meet host 7000"))
-    assert "one shard has all slots" in str(client("cluster setslot 1 stable"))
+    assert "use `fastkv shard`" in str(client("cluster setslot 1 stable"))
 
 
 def test_only_the_cluster_port_reports_cluster_mode(conn: Client, client: Client) -> None:

@@ -1,0 +1,32 @@
+"""The clusters from which an export reads: the only one, or each shard."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+
+from fastkv.cli.client_factory import connect
+from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.client import Client
+from fastkv.codec import prefix_end
+from fastkv.shard_map import Shard, slot_of_range
+
+
+@contextmanager
+def find_shards(endpoints: str, timeout_s: float) -> Iterator[list[Shard]]:
+    """Yield the shards if there are several. Afterwards, raise ChangeRefused if one has split."""
+    clusters = Clusters(timeout_s)
+    shards = asyncio.run(clusters.current_shards(endpoints))
+    yield shards if len(shards) > 1 else []
+    asyncio.run(clusters.require_unchanged(endpoints, shards))
+
+
+def each_shard(endpoints: str, timeout_s: float, prefix: bytes) -> Generator[tuple[Client, RespClient]]:
+    """Yield the clients for each cluster that may have keys with a prefix."""
+    slot = slot_of_range(prefix, prefix_end(prefix))
+    with find_shards(endpoints, timeout_s) as shards:
+        for each in [endpoints_of(shard) for shard in shards if slot is None or shard.owns(slot)] or [endpoints]:
+            with connect(each, timeout=timeout_s, follow_leader=not shards) as kv, RespClient(each, timeout_s) as resp:
+                yield kv, resp

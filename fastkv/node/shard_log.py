@@ -1,0 +1,118 @@
+"""What sharding needs from a node's log. `service/shards` decides when."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from fastkv._core.codes import Kind, Status
+from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv._core.state.shards.shard_state import copy_entries
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.write_path import WritePath
+from fastkv.raft import LEADER, Membership, NotLeader, Overloaded, Raft, Transferring
+from fastkv.raft_log_types import Segment
+from fastkv.shard_map import ShardRecord
+from fastkv.wire.shards import Entries
+
+ENTRIES_BYTES = 1 << 20
+MAX_ENTRIES = 8192
+
+Done = Callable[[int], object]
+"""Receives OK once the entries are applied, or the status of a failed write."""
+
+
+def _compare_and_set(kind: int, version: int, document: bytes) -> EntryBatch:
+    builder = BatchBuilder()
+    builder.append(kind, version.to_bytes(8, "little") + document)
+    return builder.take()
+
+
+class ShardLog:
+    """Changes the shard record, and copies entries and users from other shards. `now` returns the requests' tick."""
+
+    def __init__(
+        self, raft: Raft, machine: StateMachine, time: ClusterTime, guard: AuthGuard, writes: WritePath,
+        read_log: Callable[[int, int, int], list[Segment]], wake: Callable[[], None], now: Callable[[], int],
+    ) -> None:  # fmt: skip
+        self._raft, self._machine, self._time, self._guard, self._writes = raft, machine, time, guard, writes
+        self._read_log, self._wake, self._now = read_log, wake, now
+        self.on_change: list[Callable[[], object]] = []
+        """Called when the applied record may have changed."""
+        self.changed()
+
+    def changed(self) -> None:
+        """Follow the applied record."""
+        self._time.is_standby = self._machine.table.shard.position > 0
+        for callback in self.on_change:
+            callback()
+
+    def is_splitting(self) -> bool:
+        """Return whether the cluster is the source or the standby of a split."""
+        slots = self._machine.table.slots
+        return slots is not None and slots.record.split is not None and not slots.is_restored
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node is the leader, and has applied the entries of earlier leaders."""
+        return self._raft.role == LEADER and self._machine.applied_term == self._raft.term
+
+    @property
+    def disks(self) -> list[str]:
+        """The disk IDs of the members, and then those of former members. They tell two standbys apart."""
+        applied = Membership.decode(self._machine.membership)
+        return [f"{disk:016x}" for disk in (*(member.disk for member in applied.members), *applied.removed) if disk]
+
+    @property
+    def state_hash(self) -> int | None:
+        """The hash of the applied state; None in the middle of an entry."""
+        return None if self._machine.is_applying else self._machine.state_hash
+
+    @property
+    def limits_problem(self) -> str:
+        """Why this node cannot apply all entries of the standby's source; empty if it can."""
+        own, agreed = self._machine.own_limits, self._machine.limits
+        is_small = any(ours < theirs for ours, theirs in zip(own, agreed, strict=True))
+        return f"its limits on a request, {own}, are below the source's, {agreed}" if is_small else ""
+
+    def read_entries(self, first: int) -> Entries | None:
+        """Return applied entries from index `first` on, or no entries if that is 0. Return None if it is compacted."""
+        machine = self._machine
+        if 0 < first <= self._raft.log.base_index:
+            return None
+        count = min(MAX_ENTRIES, machine.applied_index + 1 - first) if first else 0
+        batches = [segment.batch for segment in self._read_log(first, ENTRIES_BYTES, count)]
+        if len(batches) > 1 and batches[-1].nbytes > ENTRIES_BYTES:     # the largest entry fills a frame
+            batches.pop()
+        time_ms, term = self._time.time_and_term()      # the time of an earlier leader may be ahead
+        return Entries(
+            machine.applied_index, machine.state_hash, time_ms if term >= machine.applied_term else 0,
+            self._time.recorded_lag_ms, sum(map(len, batches)), b"".join([batch.data for batch in batches]),
+        )  # fmt: skip
+
+    def replace(self, version: int, record: ShardRecord | None, done: Done) -> None:
+        """Replace the record if it still has this version; otherwise the status is CHANGE_REFUSED."""
+        self._submit(_compare_and_set(Kind.ENTRY_SHARDS, version, b"" if record is None else record.encode()), done)
+
+    def copy(self, batch: EntryBatch, first_index: int, done: Done) -> None:
+        """Replay entries of the standby's source."""
+        if self._writes.refuses_growth:
+            done(Status.NO_SPACE)
+        else:
+            self._submit(copy_entries(batch, first_index), done)
+
+    def _submit(self, batch: EntryBatch, done: Done) -> None:
+        def applied(status: int, results: bytes) -> None:
+            done(status or int.from_bytes(results[:2], "little"))
+
+        self._writes.submit_own(batch, applied, self._now())
+        self._wake()
+
+    def copy_users(self, version: int, document: bytes) -> None:
+        """Try once to replace the auth document, if it still has this version."""
+        if self._guard.is_settled and not self._machine.is_pinned:
+            with suppress(NotLeader, Overloaded, Transferring):     # the next poll tries again
+                self._guard.proposed(self._raft.propose(_compare_and_set(Kind.ENTRY_RULES, version, document))[0])
+                self._wake()

@@ -1,0 +1,32 @@
+"""The metrics of a sharded cluster. An ordinary one reports them as 0."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from fastkv.service.shards.service import ShardService
+
+
+class ShardStats(NamedTuple):
+    """A node's view of the shards at the time of a scrape."""
+
+    slots: int = 0
+    unreachable: int = 0
+    splitting: bool = False
+    stalled: bool = False
+    has_outdated_users: bool = False
+    lost_messages: int = 0
+
+
+def collect(shards: ShardService) -> ShardStats:
+    """Return the current values."""
+    if (slots := shards.local.slots) is None or slots.is_restored:
+        return ShardStats()
+    return ShardStats(
+        slots=0 if slots.is_standby else slots.record.own.slots.bit_count(),
+        unreachable=sum(bool(each.problem) for each in shards.topology.remotes.values()),
+        splitting=slots.record.split is not None or slots.record.sweeping,
+        stalled=slots.is_released or bool(shards.duties.problem),
+        has_outdated_users=shards.duties.has_outdated_users,
+        lost_messages=shards.topology.lost_messages,
+    )

@@ -1,0 +1,11 @@
+"""What a node does as part of a shard, above the checks of hash slots. See docs/architecture/shards.md.
+
+* `service`: assembles the rest, and answers SHARD requests
+* `local`: this cluster's record, description and log
+* `remote`: the polls and messages for one other shard; `topology`: what they add up to
+* `changes`: the operator's changes of the record
+* `standby`: replays the source's log, and takes the slots over
+* `duties`: what the leader does without a request; `sweep`: deletes the keys of other shards
+
+Only a `Link` does I/O, so the simulator runs all of this.
+"""

@@ -1,0 +1,161 @@
+"""The operator's changes of the shard record: `{"do": "shard", "action", …}`. The leader executes them.
+
+| Action | Fields | Effect |
+|---|---|---|
+| `init` | `record`, `if_version` | makes the cluster a shard, or updates its list of the others |
+| `undo` | | makes it an ordinary cluster |
+| `begin` | `slots`, optionally | records a split |
+| `progress` | | reports a standby's replay |
+| `release` | `standby`, its addresses | gives the split's slots to that cluster |
+| `cancel` | `force`, optionally | ends a split. A standby commits that it will never take over |
+
+Each is safe to repeat.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing
+from dataclasses import replace
+from typing import Any
+
+from fastkv._core.codes import SHARDS_MIN_VERSION
+from fastkv._core.state.shards.slots import Slots
+from fastkv.errors import ChangeRefused, FastKVError, Unavailable
+from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.remote import Connect
+from fastkv.service.shards.standby import cancelled
+from fastkv.service.shards.topology import Topology
+from fastkv.shard_map import (
+    ALL_SLOTS,
+    MAX_SHARDS,
+    ShardRecord,
+    Split,
+    field,
+    format_slots,
+    missing_slots,
+    parse_slots,
+    resolve,
+    upper_half,
+)
+from fastkv.wire.shards import ACTIVE, STANDBY, Ask, Description
+
+Request = Mapping[str, Any]
+
+
+def taken_back(record: ShardRecord) -> ShardRecord:
+    """Return the record of a source that has its released slots again."""
+    own = replace(record.own, slots=record.own.slots | record.released, epoch=record.own.epoch + 1)
+    return replace(record, own=own, others=tuple(resolve(record.others, own.slots)), split=None)
+
+
+class Changes:
+    """Validates and commits changes. The methods raise FastKVError, or ValueError for an invalid request."""
+
+    def __init__(self, local: LocalShard, topology: Topology, connect: Connect) -> None:
+        self._local, self._topology, self._connect = local, topology, connect
+
+    async def execute(self, request: Request) -> None:
+        """Execute any action but `progress`."""
+        local, slots, action = self._local, self._local.slots, request.get("action")
+        record: ShardRecord | None
+        if action == "init":
+            record = self._init(slots, request)
+        elif action == "undo":
+            record = None
+            self._check_undo(slots)
+        elif action not in ("begin", "release", "cancel"):
+            raise ValueError('"action" must be init, undo, begin, progress, release or cancel')
+        elif slots is not None and slots.is_standby and action == "cancel":
+            record = cancelled(slots.record, local.name)
+        elif slots is None or local.role != ACTIVE:
+            raise self._refusal(f"is {local.role}, and only an active shard splits; see `fastkv shard status`")
+        elif action == "begin":
+            record = self._begin(slots.record, request)
+        elif action == "release":
+            record = await self._release(slots.record, [str(each) for each in field(request, "standby", list)])
+        else:
+            record = self._cancel(slots.record, request)
+        if record != (slots and slots.record) or action == "init":
+            await local.replace(slots, record)
+
+    def _refusal(self, reason: str) -> ChangeRefused:
+        return ChangeRefused(f"cluster {self._local.name!r} {reason}")
+
+    def _init(self, slots: Slots | None, request: Request) -> ShardRecord:
+        local, given = self._local, ShardRecord.from_json(request.get("record"))
+        record, shards = ShardRecord(given.deployment, given.first, given.own, given.others), [given.own, *given.others]
+        if record.own.name != local.name or missing_slots(shards) or len(shards) > MAX_SHARDS:
+            raise ValueError(f"the record must be for {local.name!r}, and have all slots in up to {MAX_SHARDS} shards")
+        if field(request, "if_version", int) != (slots.version if slots else 0):
+            raise self._refusal("has changed concurrently; nothing was done, so retry")
+        if slots is None:
+            self._check_shardable(record.own.slots)
+            return record
+        old = slots.record
+        if slots.is_standby or old.deployment != record.deployment:
+            raise self._refusal("is a standby, or belongs to other shards; see `fastkv shard status`")
+        has_lost = record.own.slots != old.own.slots
+        if record.own.slots & ~old.own.slots or (has_lost and not slots.is_restored):
+            raise self._refusal(f"has slots {old.own.slots_text}, which only a split changes")
+        if slots.is_restored:
+            return replace(record, sweeping=has_lost or old.sweeping or slots.is_released)
+        return replace(old, first=record.first, own=record.own, others=record.others)
+
+    def _check_shardable(self, own: int) -> None:
+        table = self._local.table
+        if self._local.node.versions.cluster < SHARDS_MIN_VERSION:
+            raise self._refusal("has nodes that do not support shards yet; upgrade them first")
+        if table.leases.count:
+            raise self._refusal("has leases, which a shard cannot have; see `fastkv lease list`")
+        if own != ALL_SLOTS and table.user_key_count:
+            raise self._refusal("has keys, so it must get all slots; initialize it alone, and then split it")
+
+    def _check_undo(self, slots: Slots | None) -> None:
+        if slots is not None and not slots.is_restored and (slots.is_partial or slots.is_standby or slots.record.split):
+            raise self._refusal("is splitting, or lacks some slots; shards never merge, so use `fastkv export`")
+
+    def _begin(self, record: ShardRecord, request: Request) -> ShardRecord:
+        wanted = parse_slots(field(request, "slots", str)) if request.get("slots") is not None else None
+        if record.split is not None:
+            if wanted not in (None, record.split.slots):
+                raise self._refusal(f"is splitting off {format_slots(record.split.slots)}; finish or cancel that first")
+            return record
+        moving = upper_half(record.own.slots) if wanted is None else wanted
+        if not moving or moving & ~record.own.slots or moving == record.own.slots:
+            raise self._refusal(f"has slots {record.own.slots_text or 'none'}; a split must move some but not all")
+        if record.sweeping:
+            raise self._refusal("is still deleting the keys of its last split; see `fastkv shard status`")
+        if len(self._topology.others) + 1 >= MAX_SHARDS:
+            raise self._refusal(f"is one of {MAX_SHARDS} shards, which is the limit; use larger machines")
+        return replace(record, own=self._local.describe()[0], split=Split(moving, self._local.node.applied_index))
+
+    async def _release(self, record: ShardRecord, addresses: list[str]) -> ShardRecord:
+        """Ask the standby itself, which also shows that this leader will learn of its takeover."""
+        if (split := record.split) is None:
+            raise self._refusal("has no split in progress; start one with `fastkv shard split begin`")
+        try:
+            with closing(self._connect("", addresses)) as link:
+                found = Description.decode(await link.request(Ask.CURRENT_DESCRIPTION))
+        except FastKVError as error:
+            raise Unavailable(f"shard {self._local.name!r} cannot reach the standby: {error}") from None
+        if split.standby in found.disks:
+            return record
+        name, theirs = found.cluster.name, found.record
+        if split.standby:
+            raise self._refusal(f"has released its slots to another standby than {name!r}")
+        is_ours = theirs is not None and (theirs.deployment, theirs.split) == (record.deployment, split)
+        if found.role != STANDBY or not is_ours or not found.disks:
+            raise self._refusal(f"has no standby {name!r}; restore one with --standby from a backup of this split")
+        if name == record.own.name or name in self._topology.remotes:
+            raise self._refusal(f"already knows a shard {name!r}; give the standby another cluster.name")
+        own = replace(record.own, slots=record.own.slots & ~split.slots, epoch=record.own.epoch + 1)
+        others = resolve([replace(found.cluster, slots=split.slots, epoch=own.epoch), *self._topology.others])
+        return replace(record, own=own, others=tuple(others), split=replace(split, standby=found.disks[0]))
+
+    def _cancel(self, record: ShardRecord, request: Request) -> ShardRecord:
+        if not record.released:
+            return replace(record, split=None)
+        if request.get("force") is not True:
+            raise self._refusal("has released its slots, so its standby must cancel the split")
+        return taken_back(record)

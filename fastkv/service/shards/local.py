@@ -1,0 +1,78 @@
+"""This node's own cluster, as the other modules of the package use it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import TypeVar
+
+from xxhash import xxh3_64_hexdigest
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.replies import status_message
+from fastkv._core.log.entry import EntryBatch
+from fastkv._core.state.apply import Table
+from fastkv._core.state.shards.slots import Slots
+from fastkv.errors import ChangeRefused, error_for
+from fastkv.node import Node
+from fastkv.shard_map import Endpoints, Shard, ShardRecord
+from fastkv.wire.shards import ACTIVE, RESTORED, STANDBY, UNSHARDED
+
+T = TypeVar("T")
+
+
+def result_of(begin: Callable[[Callable[[T], None]], None]) -> asyncio.Future[T]:
+    """Call `begin(done)`, and return a future of what `done` receives."""
+    future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+    begin(lambda result: None if future.done() else future.set_result(result))
+    return future
+
+
+class LocalShard:
+    """The applied record, and the leader's ways to change it. Failures raise FastKVError."""
+
+    def __init__(self, name: str, node: Node, table: Table) -> None:
+        self.name, self.node, self.table = name, node, table
+        self.list_nodes: Callable[[], dict[Endpoints, bool]] = dict
+        """Returns the members, the Redis primary first, and whether each is online."""
+
+    @property
+    def slots(self) -> Slots | None:
+        """The applied record; None unless the cluster is sharded."""
+        return self.table.slots
+
+    @property
+    def role(self) -> str:
+        """One of the roles in `wire.shards`."""
+        if (slots := self.slots) is None:
+            return UNSHARDED
+        return STANDBY if slots.is_standby else RESTORED if slots.is_restored else ACTIVE
+
+    @property
+    def users(self) -> str:
+        """A digest of the users and roles."""
+        return xxh3_64_hexdigest(self.table.auth.document)
+
+    def describe(self) -> tuple[Shard, list[str]]:
+        """Return this cluster with its current nodes, and the IDs of those that are offline."""
+        nodes, slots = self.list_nodes(), self.slots
+        own = slots.record.own if slots is not None and self.role == ACTIVE else Shard(self.name)
+        offline = [node.node_id for node, is_online in nodes.items() if not is_online]
+        return replace(own, nodes=tuple(nodes)), offline
+
+    async def replace(self, old: Slots | None, record: ShardRecord | None) -> None:
+        """Replace the record, unless it is no longer `old`."""
+        await self._propose(partial(self.node.shard.replace, old.version if old else 0, record))
+
+    async def copy(self, batch: EntryBatch, first_index: int) -> None:
+        """Commit and apply entries of the standby's source."""
+        await self._propose(partial(self.node.shard.copy, batch, first_index))
+
+    async def _propose(self, begin: Callable[[Callable[[int], None]], None]) -> None:
+        status = self.node.ingress.refuse_writes or await result_of(begin)
+        if status == Status.CHANGE_REFUSED:
+            raise ChangeRefused(f"cluster {self.name!r} has changed concurrently; nothing was done, so retry")
+        if status != Status.OK:
+            raise error_for(status, status_message(status).decode())

@@ -1,0 +1,108 @@
+"""Another shard: this node polls its description, and relays published messages to it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol
+
+from fastkv.errors import FastKVError, Unavailable, WrongCluster
+from fastkv.wire.shards import RESTORED, Ask, Description
+
+POLL_S = 0.5
+TIMEOUT_S = 2.0
+UNREACHABLE_AFTER_S = 3.0
+BATCH_BYTES = 64 << 10
+MESSAGE_OVERHEAD_BYTES = 64
+
+
+class Link(Protocol):
+    """A connection to any node of a cluster."""
+
+    addresses: list[str]
+
+    async def request(self, ask: Ask, body: bytes = b"", timeout_s: float = TIMEOUT_S) -> bytes:
+        """Send a SHARD request once, and return the response. Raise FastKVError, and use another node next time."""
+
+    def close(self) -> None:
+        """Disconnect. The next request goes to another node."""
+
+
+Connect = Callable[[str, list[str]], Link]
+"""Returns a link to the cluster with this name, or with any if the name is empty, and these addresses."""
+
+
+class RemoteShard:
+    """One other shard. `on_news` is called when its description has changed."""
+
+    def __init__(self, link: Link, deployment: str, on_news: Callable[[], None]) -> None:
+        self.link, self._deployment, self._on_news = link, deployment, on_news
+        self.description: Description | None = None
+        self._body, self._failure, self._heard_at = b"", "", time.monotonic()
+        self._messages: deque[bytes] = deque()
+        self._has_messages = asyncio.Event()
+        self.queued_bytes = 0
+
+    @property
+    def problem(self) -> str:
+        """Why the shard counts as unreachable; empty if it does not."""
+        return self._failure if time.monotonic() - self._heard_at > UNREACHABLE_AFTER_S else ""
+
+    @property
+    def is_responding(self) -> bool:
+        """Whether the last poll has succeeded."""
+        return not self._failure
+
+    async def run(self, on_lost: Callable[[int], object]) -> None:
+        """Poll and relay until cancelled. `on_lost` receives the number of messages that may not have arrived."""
+        try:
+            await asyncio.gather(self._poll(), self._relay(on_lost))
+        finally:
+            self.link.close()
+
+    async def _poll(self) -> None:
+        while True:
+            was_responding = self.is_responding
+            try:
+                self._accept(await self.link.request(Ask.DESCRIPTION))
+                self._failure, self._heard_at = "", time.monotonic()
+            except (FastKVError, ValueError) as error:
+                self._failure = str(error)
+                self.link.close()
+            if self.is_responding or not was_responding:       # a first failure may concern only one node
+                await asyncio.sleep(POLL_S)
+
+    def _accept(self, body: bytes) -> None:
+        if body == self._body:
+            return
+        found = Description.decode(body)
+        if found.record is None or found.record.deployment != self._deployment or found.role == RESTORED:
+            raise WrongCluster("it is not initialized as one of these shards; run `fastkv shard init` with all of them")
+        if len(found.offline) == len(found.cluster.nodes):
+            raise Unavailable("it has no majority")
+        self._body, self.description = body, found
+        self._on_news()
+
+    def publish(self, encoded: bytes) -> None:
+        """Queue a message. It is sent at most once."""
+        self._messages.append(encoded)
+        self.queued_bytes += len(encoded) + MESSAGE_OVERHEAD_BYTES
+        self._has_messages.set()
+
+    async def _relay(self, on_lost: Callable[[int], object]) -> None:
+        messages = self._messages
+        while await self._has_messages.wait():
+            batch = [messages.popleft()]
+            nbytes = len(batch[0]) + MESSAGE_OVERHEAD_BYTES
+            while messages and nbytes + len(messages[0]) <= BATCH_BYTES:
+                batch.append(messages.popleft())
+                nbytes += len(batch[-1]) + MESSAGE_OVERHEAD_BYTES
+            try:
+                await self.link.request(Ask.PUBLISH, b"".join(batch))
+            except FastKVError:
+                on_lost(len(batch))
+            self.queued_bytes -= nbytes
+            if not messages:
+                self._has_messages.clear()

@@ -1,0 +1,176 @@
+"""`ShardService`: a node's part in a sharded deployment. In an ordinary cluster, it runs nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.denials import admin_denied
+from fastkv._core.frontend.replies import status_message
+from fastkv.config import NodeConfig
+from fastkv.config.memory_budget import MemoryBudget
+from fastkv.errors import FastKVError
+from fastkv.node import Node
+from fastkv.node.cluster.admin import AdminCallback
+from fastkv.service.encoded import EncodedService
+from fastkv.service.principal import Caller
+from fastkv.service.redis_commands import RedisCommands
+from fastkv.service.shards.changes import Changes, Request
+from fastkv.service.shards.duties import Duties
+from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.remote import Connect
+from fastkv.service.shards.standby import Standby
+from fastkv.service.shards.sweep import Sweep
+from fastkv.service.shards.topology import Spawn, Topology
+from fastkv.shard_map import Endpoints, resolve
+from fastkv.wire.shards import START_AGAIN, Ask, Description, decode_messages
+
+DESCRIPTION_AGE_S = 0.25
+"""Polls share a description for this long, so that their cost does not grow with the number of shards."""
+
+Deliver = Callable[[int, bytes], None]
+
+
+class ShardService:
+    """Answers the requests of other shards and of operators, and tells the APIs where a slot is."""
+
+    def __init__(
+        self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, spawn: Spawn,
+        connect: Connect, on_relayed: Callable[[bytes, bytes], None],
+    ) -> None:  # fmt: skip
+        self._config, self._node, self._encoded = config, node, encoded
+        self._spawn, self._on_relayed = spawn, on_relayed
+        self.local = local = LocalShard(config.cluster.name, node, self._node.machine.table)
+        queue_bytes = MemoryBudget.of(config.limits.memory_bytes).share(128)
+        self.topology = topology = Topology(local, connect, spawn, queue_bytes)
+        self._changes, self._standby = Changes(local, topology, connect), Standby(local, topology, connect)
+        self.duties = Duties(local, topology, self._standby, Sweep(local, commands))
+        self._task: asyncio.Task[None] | None = None
+        self._description, self._description_until = b"", 0.0
+        self.on_change = node.shard.on_change
+        self.on_change.append(self._follow_record)
+        node.admin_handlers["shard"] = lambda request, deliver: spawn(self._execute(request, deliver))
+        node.commands.relay = topology.publish
+        node.commands.engine.set_redirect(self.redis_error)
+        self._follow_record()
+
+    def _follow_record(self) -> None:
+        self._description_until = 0.0
+        self.topology.update()
+        if self._task is None and self.local.slots is not None:
+            self._task = self._spawn(self.duties.run())
+
+    def stop(self) -> None:
+        """Stop the background work."""
+        self.on_change.clear()
+        self.topology.stop()
+        if self._task is not None:
+            self._task.cancel()
+
+    # -- redirects -----------------------------------------------------------------------------------------------------
+
+    def locate(self, slot: int | None) -> Endpoints | None:
+        """Return the preferred node of the other shard that has a slot or, without one, that has the users."""
+        first = self.local.slots.record.first if self.local.slots else ""
+        for shard in self.topology.others:
+            if shard.nodes and (shard.name == first if slot is None else shard.owns(slot)):
+                return shard.nodes[0]
+        return None
+
+    def redis_error(self, slot: int) -> bytes:
+        """Return the Redis error for a slot that this shard does not serve."""
+        if (owner := self.locate(slot)) is None:
+            is_restored = self.local.slots is not None and self.local.slots.is_restored
+            return b"NOTDONE " + status_message(Status.NO_SLOTS if is_restored else Status.MOVED)
+        return f"MOVED {slot} {owner.redis}".replace("[", "").replace("]", "").encode()      # as Redis writes IPv6
+
+    # -- reports -------------------------------------------------------------------------------------------------------
+
+    def describe(self) -> Description:
+        """Describe this cluster."""
+        local, slots, (cluster, offline) = self.local, self.local.slots, self.local.describe()
+        record = None if slots is None else slots.record
+        if record is not None and cluster.slots:
+            record = replace(record, others=tuple(self.topology.others))
+        return Description(
+            local.role, cluster, record, slots.version if slots else 0, f"{slots.hash_before if slots else 0:016x}",
+            self._node.shard.disks, self._node.leader, offline, local.users,
+        )  # fmt: skip
+
+    def summarize(self) -> list[dict[str, Any]]:
+        """Return all shards in slot order, each with its state and leader as far as this node knows."""
+        if self.local.slots is None:
+            return []
+        own, rows = self.describe(), []
+        for shard in resolve([own.cluster, *self.topology.others]) + ([] if own.cluster.slots else [own.cluster]):
+            remote = self.topology.remotes.get(shard.name)
+            found = own if remote is None else None if remote.problem else remote.description
+            state, leader = ("unreachable", "") if found is None else (found.state, found.leader)
+            rows.append(shard.to_json() | {"state": state, "leader": leader or None})
+        return rows
+
+    def problems(self) -> list[str]:
+        """Describe what an operator should look at. Some of the texts are empty."""
+        if self.local.slots is not None and self.local.slots.is_restored:
+            return [status_message(Status.NO_SLOTS).decode()]
+        remotes, stalled = self.topology.remotes.items(), self.duties.problem
+        found = [f"shard {name} is unreachable: {each.problem}" for name, each in remotes if each.problem]
+        return [*found, stalled and f"this shard cannot proceed: {stalled}", self.duties.users_problem]
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+
+    async def _execute(self, request: Request, deliver: AdminCallback) -> None:
+        try:
+            if not self._node.shard.leads:
+                deliver(Status.NO_LEADER, {"error": "the leader is not ready yet; nothing was done"})
+            elif request.get("action") == "progress":
+                deliver(Status.OK, self._standby.progress() | {"problem": self.duties.problem})
+            else:
+                await self._changes.execute(request)
+                deliver(Status.OK, {})
+        except FastKVError as error:
+            deliver(Status.__members__.get(error.code, Status.CHANGE_REFUSED), {"error": str(error)})
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, {"error": str(error)})
+        self._node.ingress.request_wake()
+
+    def handle_request(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
+        """Answer a SHARD request."""
+
+        def confirmed(status: int, flags: int = 0, revision: int = 0, text: bytes = b"") -> None:
+            try:
+                answer = (status, text) if status else self._answer(caller, Ask(body[0] if body else 0), body[1:])
+            except ValueError as error:
+                answer = Status.INVALID_REQUEST, f"invalid SHARD request: {error}".encode()
+            deliver(*answer)
+
+        if body and body[0] in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES):
+            self._encoded.confirm(confirmed)
+        else:
+            confirmed(Status.OK)
+
+    def _answer(self, caller: Caller, ask: Ask, body: bytes) -> tuple[int, bytes]:
+        if ask in (Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION):
+            if ask == Ask.CURRENT_DESCRIPTION or time.monotonic() >= self._description_until:
+                self._description = self.describe().encode()
+                self._description_until = time.monotonic() + DESCRIPTION_AGE_S
+            return Status.OK, self._description
+        if not caller.has_permission("backup"):
+            return Status.PERMISSION_DENIED, admin_denied(caller, "backup")
+        if self.local.slots is None:
+            return Status.CHANGE_REFUSED, b"this cluster is not sharded"
+        if ask == Ask.USERS:
+            return Status.OK, self.local.table.auth.document
+        if ask == Ask.ENTRIES:
+            if (entries := self._node.shard.read_entries(first := int.from_bytes(body[:8], "little"))) is None:
+                return Status.COMPACTED, f"the source no longer has entry {first} in its log; {START_AGAIN}".encode()
+            return Status.OK, entries.encode()
+        if caller.grants is not None and caller.name != self._config.shards.user:
+            return Status.PERMISSION_DENIED, b"permission denied: only the user in shards.user may relay messages"
+        for channel, message in decode_messages(body):
+            self._on_relayed(channel, message)
+        return Status.OK, b""

@@ -1,0 +1,101 @@
+"""The leader of a standby: it replays the source's log, and takes over the slots that the source releases to it.
+
+A step fetches entries, commits copies of them, and compares the state hashes if that has reached the source's state.
+The replay stops at the release. Taking over and cancelling both replace that record, so only one of them happens.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from dataclasses import replace
+from typing import Any
+
+from fastkv._core.log.entry import EntryBatch
+from fastkv._core.state.shards.slots import Slots
+from fastkv.errors import ChangeRefused
+from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.remote import Connect, Link
+from fastkv.service.shards.topology import Topology
+from fastkv.shard_map import Shard, ShardRecord, resolve
+from fastkv.wire.shards import START_AGAIN, UNUSED, Ask, Description, Entries
+
+log = logging.getLogger(__name__)
+
+MIN_STEP_S = 0.005
+FETCH_TIMEOUT_S = 30.0
+
+
+def cancelled(record: ShardRecord, name: str) -> ShardRecord:
+    """Return the record of a standby that will never take over: that of a shard without slots."""
+    source = replace(record.own, slots=record.own.slots | record.released)
+    return ShardRecord(record.deployment, record.first, Shard(name), tuple(resolve([source, *record.others])))
+
+
+class Standby:
+    """The replay of one node. Each method raises FastKVError or ValueError with the reason why it cannot proceed."""
+
+    def __init__(self, local: LocalShard, topology: Topology, connect: Connect) -> None:
+        self._local, self._topology, self._connect = local, topology, connect
+        self._link: Link | None = None
+        self._matched_at: float | None = None
+        """When the fetch began after which the state hashes were last equal."""
+        self._source_index = self._diverged_at = 0
+
+    def progress(self) -> dict[str, Any]:
+        """Return the entries that are left, and the age of the last state that was equal to the source's."""
+        lag_ms = None if self._matched_at is None else round(1000 * (time.monotonic() - self._matched_at))
+        return {"entries_left": max(0, self._source_index - self._local.table.shard.position), "lag_ms": lag_ms}
+
+    async def step(self, slots: Slots) -> None:
+        """Replay some entries, or take the slots over."""
+        shard, source = self._local.node.shard, slots.record.own
+        if slots.record.split is None:
+            raise ChangeRefused(UNUSED)
+        if self._diverged_at:
+            raise ChangeRefused(f"its state differs from the source's at entry {self._diverged_at}; {START_AGAIN}")
+        if problem := shard.limits_problem:
+            raise ChangeRefused(f"{problem}; give its nodes the source's memory and `limits`")
+        link = self._link = self._link or self._connect(source.name, [])
+        link.addresses = next((each for each in self._topology.others if each.name == source.name), source).addresses
+        began_at, position = time.monotonic(), self._local.table.shard.position
+        request = (0 if slots.is_released else position + 1).to_bytes(8, "little")
+        entries = Entries.decode(await link.request(Ask.ENTRIES, request, FETCH_TIMEOUT_S))
+        if slots.is_released:
+            await self._take_over(slots, Description.decode(await link.request(Ask.CURRENT_DESCRIPTION)), entries)
+            return
+        self._source_index = entries.applied_index
+        if entries.entry_count:
+            await self._local.copy(EntryBatch(entries.data, entries.entry_count), position + 1)
+        if self._local.table.shard.position == entries.applied_index and shard.state_hash is not None:
+            is_equal = shard.state_hash == entries.state_hash
+            self._matched_at, self._diverged_at = (began_at, 0) if is_equal else (None, entries.applied_index)
+        if self._local.slots is slots:
+            await asyncio.sleep(began_at + MIN_STEP_S - time.monotonic())
+
+    async def _take_over(self, slots: Slots, source: Description, entries: Entries) -> None:
+        record, local = slots.record, self._local
+        assert record.split is not None
+        if not self._is_chosen(record.split.standby) or source.record is None or source.record.split != record.split:
+            raise ChangeRefused(UNUSED)
+        if source.hash_before != f"{slots.hash_before:016x}":
+            raise ChangeRefused(f"its state differs from the source's at the release; {START_AGAIN}")
+        if not entries.time_ms or not local.node.shard.leads or local.slots is not slots:
+            await asyncio.sleep(MIN_STEP_S)
+            return
+        local.node.time.inherit(entries.time_ms)
+        own = replace(local.describe()[0], slots=record.released, epoch=record.own.epoch)
+        others = tuple(resolve([source.cluster, *record.others], own.slots))
+        taken = ShardRecord(record.deployment, record.first, own, others, sweeping=True, lag_ms=entries.lag_ms)
+        await local.replace(slots, taken)
+        log.info("took slots %s over from shard %s", own.slots_text, source.cluster.name)
+
+    def _is_chosen(self, disk: str) -> bool:
+        return disk in self._local.node.shard.disks
+
+    def stop(self) -> None:
+        """Disconnect from the source."""
+        if self._link is not None:
+            self._link.close()
+        self._link = self._matched_at = None

@@ -1,0 +1,211 @@
+"""Hash slots, and the record in which a shard's log keeps who owns them (docs/architecture/shards.md).
+
+A set of slots is an integer with one bit for each. In JSON it is text, such as "0-99,512".
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from binascii import crc_hqx
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property
+from typing import Any, NamedTuple, TypeVar
+
+SLOT_COUNT = 16384
+ALL_SLOTS = (1 << SLOT_COUNT) - 1
+MAX_SHARDS = 32
+
+T = TypeVar("T")
+
+
+def _tag_of(key: bytes) -> bytes:
+    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
+    return tag if closed else b""
+
+
+def slot_of(key: bytes) -> int:
+    """Return the hash slot of a key. If the key has a non-empty tag in braces, only the tag counts."""
+    return crc_hqx(_tag_of(key) or key, 0) % SLOT_COUNT
+
+
+def slot_of_range(start: bytes, end: bytes | None) -> int | None:
+    """Return the slot of all keys in [start, end), or None if they can differ. Without `end`, `start` is one key."""
+    if end is None or end == start + b"\0":
+        return slot_of(start)
+    if _tag_of(start) and b"" < end <= start[: start.index(b"}", start.index(b"{"))] + b"~":     # `~` follows `}`
+        return slot_of(start)
+    return None
+
+
+def slot_range(first: int, last: int) -> int:
+    """Return the slots from `first` to `last`, inclusive."""
+    return (2 << last) - (1 << first)
+
+
+def ranges_of(slots: int) -> Iterator[tuple[int, int]]:
+    """Yield the first and the last slot of each run."""
+    for run in re.finditer("1+", f"{slots:b}"[::-1]):
+        yield run.start(), run.end() - 1
+
+
+def format_slots(slots: int) -> str:
+    """Return slots as text."""
+    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges_of(slots))
+
+
+def parse_slots(text: str) -> int:
+    """Parse numbers and ranges, separated by commas. Raise ValueError if one is invalid."""
+    slots = 0
+    for part in text.split(",") if text else ():
+        match = re.fullmatch(r"\s*([0-9]{1,5})\s*(?:-\s*([0-9]{1,5})\s*)?", part)
+        if match is None or not int(match[1]) <= int(match[2] or match[1]) < SLOT_COUNT:
+            raise ValueError(f"invalid slots {part[:32]!r}: use numbers from 0 to {SLOT_COUNT - 1}, as in 0-99,512")
+        slots |= slot_range(int(match[1]), int(match[2] or match[1]))
+    return slots
+
+
+def upper_half(slots: int) -> int:
+    """Return the higher half of some slots."""
+    numbers = [slot for first, last in ranges_of(slots) for slot in range(first, last + 1)]
+    return slots & -(1 << numbers[(len(numbers) + 1) // 2]) if len(numbers) > 1 else 0
+
+
+def field(fields: object, name: str, kind: type[T]) -> T:
+    """Return a field of a JSON object. Raise ValueError if it is missing or has another type."""
+    if not isinstance(fields, dict) or not isinstance(value := fields.get(name), kind):
+        raise ValueError(f'invalid or missing field "{name}": expected {kind.__name__}')
+    return value
+
+
+class Endpoints(NamedTuple):
+    """The addresses of one node, as host:port."""
+
+    node_id: str
+    raft: str
+    http: str
+    redis: str
+
+
+@dataclass(frozen=True)
+class Shard:
+    """A cluster and its slots. Of two claims to a slot, the one with the higher epoch is newer."""
+
+    name: str
+    slots: int = 0
+    epoch: int = 0
+    nodes: tuple[Endpoints, ...] = ()
+    """Clients should prefer the first."""
+
+    @cached_property
+    def _bitmap(self) -> bytes:
+        return self.slots.to_bytes(SLOT_COUNT // 8, "little")
+
+    @cached_property
+    def slots_text(self) -> str:
+        """The slots as text."""
+        return format_slots(self.slots)
+
+    @property
+    def addresses(self) -> list[str]:
+        """The binary protocol addresses of the nodes."""
+        return [node.raft for node in self.nodes]
+
+    def owns(self, slot: int) -> bool:
+        """Return whether a slot is one of this shard's."""
+        return self._bitmap[slot >> 3] >> (slot & 7) & 1 == 1
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the shard as JSON values."""
+        nodes = [node._asdict() for node in self.nodes]
+        return {"name": self.name, "slots": self.slots_text, "epoch": self.epoch, "nodes": nodes}
+
+    @classmethod
+    def from_json(cls, fields: object) -> Shard:
+        """Parse the result of `to_json`. Raise ValueError if it is invalid."""
+        nodes = [[field(node, name, str) for name in Endpoints._fields] for node in field(fields, "nodes", list)]
+        slots = parse_slots(field(fields, "slots", str))
+        return cls(field(fields, "name", str), slots, field(fields, "epoch", int), tuple(map(Endpoints._make, nodes)))
+
+
+def resolve(claims: Iterable[Shard], taken: int = 0) -> list[Shard]:
+    """Give each slot that is not `taken` to its newest claim, and return the shards that have any, in slot order.
+
+    Among claims with the same epoch, the first counts.
+    """
+    found: dict[str, Shard] = {}
+    for claim in sorted(claims, key=lambda each: -each.epoch):
+        if claim.name not in found:
+            found[claim.name] = replace(claim, slots=claim.slots & ~taken) if claim.slots & taken else claim
+            taken |= claim.slots
+    return sorted((each for each in found.values() if each.slots), key=lambda each: each.slots & -each.slots)
+
+
+def missing_slots(shards: Iterable[Shard]) -> int:
+    """Return the slots that none of these shards has."""
+    missing = ALL_SLOTS
+    for shard in shards:
+        missing &= ~shard.slots
+    return missing
+
+
+@dataclass(frozen=True)
+class Split:
+    """A split in progress, in the record of its source."""
+
+    slots: int
+    index: int
+    """The source keeps its log after this entry."""
+    standby: str = ""
+    """Once the slots are released: a disk ID of the only cluster that may take them over."""
+
+
+@dataclass(frozen=True)
+class ShardRecord:
+    """What one shard's log says. Only `own` decides which keys it serves."""
+
+    deployment: str
+    """A random ID that all shards share."""
+    first: str
+    """The name of the shard on which users and roles are changed."""
+    own: Shard
+    others: tuple[Shard, ...] = ()
+    split: Split | None = None
+    sweeping: bool = False
+    """Whether it has yet to delete the keys of other shards."""
+    lag_ms: int = 0
+    """Until a new shard's sweep ends: how far its source's time lagged the wall clock."""
+
+    @property
+    def released(self) -> int:
+        """The slots that it has given up, but may still take back."""
+        return self.split.slots if self.split is not None and self.split.standby else 0
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the record as JSON values."""
+        split = self.split and asdict(self.split) | {"slots": format_slots(self.split.slots)}
+        others = [each.to_json() for each in self.others]
+        return vars(self) | {"own": self.own.to_json(), "others": others, "split": split}
+
+    @classmethod
+    def from_json(cls, fields: Any) -> ShardRecord:
+        """Parse the result of `to_json`. Raise ValueError if it is invalid."""
+        own, split = Shard.from_json(field(fields, "own", dict)), fields.get("split")
+        if split is not None:
+            slots = parse_slots(field(split, "slots", str))
+            split = Split(slots, field(split, "index", int), field(split, "standby", str))
+        return cls(
+            field(fields, "deployment", str), field(fields, "first", str), own,
+            tuple(map(Shard.from_json, field(fields, "others", list))), split, field(fields, "sweeping", bool),
+            field(fields, "lag_ms", int),
+        )  # fmt: skip
+
+    def encode(self) -> bytes:
+        """Encode the record for the log."""
+        return json.dumps(self.to_json(), separators=(",", ":")).encode()
+
+    @classmethod
+    def decode(cls, document: bytes) -> ShardRecord:
+        """Decode the result of `encode`. Raise ValueError if it is invalid."""
+        return cls.from_json(json.loads(document))

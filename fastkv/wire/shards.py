@@ -1,0 +1,128 @@
+"""The bodies of SHARD requests and responses (docs/protocol.md). A request starts with one byte, its `Ask`."""
+
+from __future__ import annotations
+
+import json
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import NamedTuple
+
+from fastkv.shard_map import Shard, ShardRecord, field
+
+UNSHARDED, ACTIVE, STANDBY, RESTORED = "unsharded", "active", "standby", "restored"
+"""The roles of a cluster."""
+START_AGAIN = "run `fastkv shard split cancel`, delete the standby's data, and split again"
+UNUSED = "its source has cancelled the split, or has chosen another standby; stop its nodes and delete their data"
+"""How the problems of a standby end if waiting does not help."""
+
+_ENTRIES = struct.Struct("<QQQQI")
+_MESSAGE = struct.Struct("<II")
+
+
+class Ask(IntEnum):
+    """What a SHARD request asks for."""
+
+    DESCRIPTION = 1
+    CURRENT_DESCRIPTION = 2
+    """The same after a read round."""
+    USERS = 3
+    ENTRIES = 4
+    PUBLISH = 5
+
+
+@dataclass(frozen=True)
+class Description:
+    """What a node knows about its cluster and the other shards."""
+
+    role: str
+    cluster: Shard
+    """Its name and current nodes, with the slots that it owns."""
+    record: ShardRecord | None
+    """The applied record, with what the node has learned about the other shards since."""
+    version: int
+    hash_before: str
+    disks: list[str]
+    leader: str
+    offline: list[str]
+    """The IDs of the nodes that clients should avoid."""
+    users: str
+    """A digest of the users and roles."""
+
+    @property
+    def shards(self) -> list[Shard]:
+        """All shards, if the cluster is one."""
+        if self.record is None or self.role == RESTORED:
+            return []
+        return [self.record.own if self.role == STANDBY else self.cluster, *self.record.others]
+
+    @property
+    def state(self) -> str:
+        """The role or, for an active shard, the stage of its split."""
+        if self.role != ACTIVE or self.record is None:
+            return self.role
+        if self.record.split is not None:
+            return "released" if self.record.released else "splitting"
+        return "sweeping" if self.record.sweeping else "serving" if self.cluster.slots else "cancelled"
+
+    def encode(self) -> bytes:
+        """Return the body of the response."""
+        record = self.record and self.record.to_json()
+        return json.dumps(vars(self) | {"cluster": self.cluster.to_json(), "record": record}).encode()
+
+    @classmethod
+    def decode(cls, body: bytes) -> Description:
+        """Decode a response. Raise ValueError if it is invalid."""
+        fields = json.loads(body)
+        return cls(
+            field(fields, "role", str), Shard.from_json(fields.get("cluster")),
+            None if fields.get("record") is None else ShardRecord.from_json(fields["record"]),
+            field(fields, "version", int), field(fields, "hash_before", str), field(fields, "disks", list),
+            field(fields, "leader", str), field(fields, "offline", list), field(fields, "users", str),
+        )  # fmt: skip
+
+
+class Entries(NamedTuple):
+    """The applied entries after a standby's position, and the state of the node that sends them."""
+
+    applied_index: int
+    state_hash: int
+    time_ms: int
+    """A lower bound of the cluster time, or 0 if the node has none."""
+    lag_ms: int
+    entry_count: int
+    data: bytes
+
+    def encode(self) -> bytes:
+        """Return the body of the response."""
+        return _ENTRIES.pack(*self[:-1]) + self.data
+
+    @classmethod
+    def decode(cls, body: bytes) -> Entries:
+        """Decode a response. Raise ValueError if it is truncated."""
+        if len(body) < _ENTRIES.size:
+            raise ValueError(f"truncated response with entries: it has {len(body)} bytes")
+        return cls._make((*_ENTRIES.unpack_from(body), body[_ENTRIES.size :]))
+
+
+def encode_message(channel: bytes, message: bytes) -> bytes:
+    """Encode one of the messages of `Ask.PUBLISH`."""
+    return b"".join((_MESSAGE.pack(len(channel), len(message)), channel, message))
+
+
+def decode_messages(body: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each channel and message. Raise ValueError if the last is truncated."""
+    at = 0
+    while at < len(body):
+        start = at + _MESSAGE.size
+        channel_bytes, message_bytes = _MESSAGE.unpack_from(body, at) if start <= len(body) else (0, 0)
+        if (at := start + channel_bytes + message_bytes) > len(body):
+            raise ValueError("truncated message in a SHARD request")
+        yield body[start : start + channel_bytes], body[start + channel_bytes : at]
+
+
+def moved_slot(message: str) -> int | None:
+    """Return the slot that the message of MOVED names. A change of users has none."""
+    words = message.split(maxsplit=2)
+    return int(words[1]) if len(words) == 3 and words[0] == "slot" and words[1].isdecimal() else None
