@@ -1,0 +1,104 @@
+"""Splits keep their guarantees in the simulator, which catches each planted bug."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+
+from fastkv._core.log.entry import BatchBuilder
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.requests.reads import ReadPath
+from fastkv.node.requests.write_path import WritePath
+from fastkv.node.shard_log import ShardLog
+from fastkv.service.shards import changes
+from fastkv.service.shards.duties import Duties
+from fastkv.service.shards.standby import Standby
+from fastkv.service.shards.sweep import Sweep
+from tests.sim.oracle import Violation
+from tests.sim.shards import Deployment
+
+pytestmark = pytest.mark.integration
+
+HOUR_MS = 3_600_000
+
+
+@pytest.mark.long
+@pytest.mark.sample
+@pytest.mark.parametrize("first", range(0, 24, 4))
+def test_splits_under_faults(first):
+    runs = [Deployment(seed).run() for seed in range(first, first + 4)]
+    assert any("done" in run.outcomes and run.clients.moved for run in runs)
+
+
+def test_a_cancellation_races_with_the_takeover():
+    outcomes, seeds = set(), iter(range(40))
+    while outcomes != {"done", "taken back", "cancelled"}:
+        outcomes.update(Deployment(next(seeds), faults=False, cancels=1, rivals=0).run().outcomes)
+
+
+def test_a_new_shard_continues_from_the_time_of_its_source():
+    assert Deployment(0, faults=False, cancels=0, standby_ahead_ms=HOUR_MS).run(attempts=1).outcomes == ["done"]
+
+
+def as_if_active(cls, name):
+    """Let a method run as on a cluster that is no standby."""
+    original = getattr(cls, name)
+
+    def method(self, *arguments):
+        with mock.patch.object(getattr(self, "_time", self), "is_standby", False):
+            result = original(self, *arguments)
+            return self.expire_due() if cls is ClusterTime else result
+
+    return mock.patch.object(cls, name, method)
+
+
+def copy_twice(self, batch, first_index, done, copy=ShardLog.copy):
+    builder, entries = BatchBuilder(), batch.entries()
+    for entry in (entries[0], *entries[:-1]):
+        builder.append(*entry)
+    copy(self, builder.take(), first_index, done)
+
+
+async def sweep_early(self, slots, settle=Duties._settle_release):
+    if not slots.record.sweeping:
+        await self._local.replace(slots, replace(slots.record, sweeping=True))
+    else:
+        await self._sweep.step(slots)
+    return await settle(self, self._local.slots)
+
+
+async def skip_sweep(self, slots):
+    await self._local.replace(slots, replace(slots.record, sweeping=False))
+
+
+def take_back_unasked(self, record, request):
+    return changes.taken_back(record)
+
+
+BUGS = {
+    "a standby serves reads": (as_if_active(ReadPath, "start"), "lost write|early expiry", {}),
+    "a standby takes writes": (as_if_active(WritePath, "_can_propose"), "diverged|lost write", {}),
+    "a standby expires keys": (as_if_active(ClusterTime, "tick"), "diverged", {}),
+    "an entry is copied twice": (mock.patch.object(ShardLog, "copy", copy_twice), "diverged|corrupt", {}),
+    "any standby takes over": (mock.patch.object(Standby, "_is_chosen", return_value=True), "owners", {"rivals": 1}),
+    "the source takes its slots back alone": (
+        mock.patch.object(changes.Changes, "_cancel", take_back_unasked), "two owners", {"cancels": 1},
+    ),
+    "the sweep starts early": (
+        mock.patch.object(Duties, "_settle_release", sweep_early), "lost write|early expiry", {"cancels": 1},
+    ),
+    "there is no sweep": (mock.patch.object(Sweep, "step", skip_sweep), "left over", {}),
+    "a new shard uses its wall clocks": (
+        mock.patch.object(ClusterTime, "inherit"), "early expiry", {"standby_ahead_ms": HOUR_MS},
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("name", BUGS)
+def test_a_planted_bug_is_caught(name):
+    patch, violation, options = BUGS[name]
+    with patch, pytest.raises(Violation, match=violation):
+        [Deployment(seed, **{"faults": False, "cancels": 0, "rivals": 0} | options).run(1) for seed in range(40)]
