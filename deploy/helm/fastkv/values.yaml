@@ -99,6 +99,10 @@ backup:
 restore:
   from: ""                    # BUCKET/PREFIX/FILE; only empty volumes are restored
   keepName: false             # allows the backup's own cluster name
+  standby: false              # restores the standby of a split
+
+shards:                       # see docs/scale-out.md
+  group: ""                   # a name for all releases that are shards. It replaces NAME in NAME-admin
 
 hooks: true                   # Jobs that refuse an upgrade while a voter is down, remove members, and set the quotas
 repair: false                 # allows such an upgrade; only the pods that you delete get the new values

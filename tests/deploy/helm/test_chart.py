@@ -120,3 +120,11 @@ def test_scaling_and_repair_mode_restart_no_pod():
         for values in ("replicas=3", "replicas=5,repair=true")
     )
     assert before == after
+
+
+def test_the_shards_of_a_group_admit_each_other():
+    found = render("shards.group=store")
+    labels = found["StatefulSet", "shop"]["spec"]["template"]["metadata"]["labels"]
+    admitted = found["NetworkPolicy", "shop"]["spec"]["ingress"][0]["from"]
+    assert {"podSelector": {"matchLabels": {"store-client": labels["store-client"]}}} in admitted
+    assert "common CA" in template("shards.group=store", "tls.certManager.enabled=true").stderr

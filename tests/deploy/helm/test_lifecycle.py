@@ -1,4 +1,4 @@
-"""The chart on a real kubelet. lifecycle.py and outage.py have the steps."""
+"""The chart on a real kubelet. lifecycle.py, outage.py and split.py have the steps."""
 
 import os
 import shutil
@@ -63,3 +63,7 @@ def test_a_release_loses_no_acknowledged_job_from_install_to_restore(images, tmp
 
 def test_a_release_keeps_its_majority_while_a_voter_is_down(images, tmp_path_factory):
     assert run_scenario("outage", tmp_path_factory.mktemp("k"), images) == 0
+
+
+def test_a_shard_splits_while_a_client_writes(images, tmp_path_factory):
+    assert run_scenario("split", tmp_path_factory.mktemp("k"), images) == 0

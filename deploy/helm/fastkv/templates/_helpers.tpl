@@ -13,6 +13,10 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{ .Values.tls.secretName | default (print .Release.Name "-tls") }}
 {{- end }}
 
+{{- define "fastkv.adminSecret" -}}
+{{ .Values.auth.secretName | default (print ((.Values.shards).group | default .Release.Name) "-admin") }}
+{{- end }}
+
 {{- define "fastkv.advertisedHost" -}}
 {{ .Values.advertisedHost | default (printf "$(POD_NAME).%s-peers.%s.svc" .Release.Name .Release.Namespace) }}
 {{- end }}
@@ -57,6 +61,9 @@ ports:
   "tls" (dict "ca" "/etc/kvstore-tls/ca.crt" "cert" "/etc/kvstore-tls/tls.crt" "key" "/etc/kvstore-tls/tls.key")
   "auth" (dict "enabled" true "admin_file" "/dev/shm/first-user")
 }}
+{{- if ($root.Values.shards).group }}
+{{- $_ := set $config "shards" (dict "user" "admin" "password_file" "/etc/kvstore-admin/password") }}
+{{- end }}
 {{- mergeOverwrite $config (deepCopy $root.Values.config) | toYaml }}
 {{- end }}
 
@@ -134,7 +141,7 @@ command: ["/bin/bash", "-ec"]
 - name: tls
   secret: {secretName: {{ include "fastkv.tlsSecret" . }}, defaultMode: 0440}
 - name: admin
-  secret: {secretName: {{ .Values.auth.secretName | default (print .Release.Name "-admin") }}, defaultMode: 0440}
+  secret: {secretName: {{ include "fastkv.adminSecret" . }}, defaultMode: 0440}
 - name: tmp
   emptyDir: {}
 {{- end }}

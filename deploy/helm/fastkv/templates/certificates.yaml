@@ -1,5 +1,8 @@
 {{- if .Values.tls.certManager.enabled }}
 {{- $name := .Release.Name }}
+{{- if and (.Values.shards).group (not .Values.tls.certManager.issuerRef) }}
+{{- fail "shards need a common CA: set tls.certManager.issuerRef" }}
+{{- end }}
 {{- if not .Values.tls.certManager.issuerRef -}}
 apiVersion: cert-manager.io/v1
 kind: Issuer

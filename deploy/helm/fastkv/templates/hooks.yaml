@@ -36,7 +36,8 @@ spec:
             - |
               {{- if eq $job "configure" }}
               python /etc/kvstore/members.py wait {{ $.Values.replicas }}
-              {{- range $.Values.quotas }}
+              {{- /* A standby takes no writes, and has its source's quotas. */}}
+              {{- range empty $.Values.restore.standby | ternary $.Values.quotas list }}
               fastkv quota set {{ toJson .size }}
               {{- if hasKey . "db" }} --db {{ .db }} --policy {{ .policy | default "noeviction" }}{{ end }}
               {{- end }}

@@ -16,6 +16,11 @@ spec:
         - podSelector:
             matchLabels:
               {{ .Release.Name }}-client: "true"
+        {{- with (.Values.shards).group }}
+        - podSelector:
+            matchLabels:
+              {{ . }}-client: "true"
+        {{- end }}
         {{- range .Values.networkPolicy.extraFrom }}
         - {{ toJson . }}
         {{- end }}

@@ -22,6 +22,9 @@ spec:
   template:
     metadata:
       labels: {{- include "fastkv.selector" . | nindent 8 }}
+        {{- with (.Values.shards).group }}
+        {{ . }}-client: "true"
+        {{- end }}
       annotations:
         checksum/config: {{ include "fastkv.config" (list . 3) | sha256sum }}
         {{- with .Values.podAnnotations }}
@@ -75,6 +78,7 @@ spec:
                   /tools/rclone cat "s3:$RESTORE_FROM" | fastkv snapshot restore - \
                       --config /etc/kvstore/cluster.yaml --node-id "node-$node"
                       {{- if .Values.restore.keepName }} --keep-name{{ end }}
+                      {{- if .Values.restore.standby }} --standby{{ end }}
               else
                   echo "not restoring $RESTORE_FROM: this volume has data"
               {{- end }}
