@@ -41,7 +41,7 @@ from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
 GARBAGE_THRESHOLD = 100_000
-COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "partial", "delete", "delete_prefix", "dry_run"}
+COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "delete", "delete_prefix", "dry_run"}
 """The parameters that apply only to a one-time import."""
 
 
@@ -165,7 +165,7 @@ def import_(
             choice = DatabaseChoice(source_db, selected_db())
             follow_redis(
                 str(file), choice, endpoints, timeout_s,
-                cutover=cutover, detach=detach, primary_only=primary_only, as_json=as_json,
+                cutover=cutover, detach=detach, primary_only=primary_only, partial=partial, as_json=as_json,
             )  # fmt: skip
         return
     if lease_ttl_s is not None and leased != "expire":
@@ -230,7 +230,7 @@ def _check_follow_options(flag: str, file: Path | str) -> None:
     if not isinstance(file, str):
         raise click.UsageError(f"{flag} requires the URL of a running Redis, such as redis://localhost:6379")
     context = click.get_current_context()
-    excluded = COPY_OPTIONS | ({"follow", "cutover"} if flag == "--detach" else set())
+    excluded = COPY_OPTIONS | ({"follow", "cutover", "partial"} if flag == "--detach" else set())
     for option in context.command.params:
         if option.name in excluded and context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
             raise click.UsageError(f"{flag} cannot be combined with {option.opts[0]}")

@@ -48,7 +48,8 @@ def init(addresses: tuple[str, ...], undo: bool, timeout_s: float, as_json: bool
     """Make clusters shards. Each CLUSTER is the address of one or more of its nodes, separated by commas.
 
     Empty clusters get equal shares of the slots, and the users and roles of the first. A cluster with keys must be the
-    only one. After a restore, or if all addresses of a shard have changed, list all shards again. Slots do not move.
+    only one, unless each has followed a shard of a Redis Cluster, whose slots it then gets. After a restore, or if all
+    addresses of a shard have changed, list all shards again. Slots do not move.
 
     \b
     Example:

@@ -90,8 +90,8 @@ class Changes:
         if field(request, "if_version", int) != (slots.version if slots else 0):
             raise self._refusal("has changed concurrently; nothing was done, so retry")
         if slots is None:
-            self._check_shardable(record.own.slots)
-            return record
+            self._check_shardable(given)
+            return replace(record, sweeping=given.sweeping)
         old = slots.record
         if slots.is_standby or old.deployment != record.deployment:
             raise self._refusal("is a standby, or belongs to other shards; see `fastkv shard status`")
@@ -102,13 +102,13 @@ class Changes:
             return replace(record, sweeping=has_lost or old.sweeping or slots.is_released)
         return replace(old, first=record.first, own=record.own, others=record.others)
 
-    def _check_shardable(self, own: int) -> None:
+    def _check_shardable(self, record: ShardRecord) -> None:
         table = self._local.table
         if self._local.node.versions.cluster < SHARDS_MIN_VERSION:
             raise self._refusal("has nodes that do not support shards yet; upgrade them first")
         if table.leases.count:
             raise self._refusal("has leases, which a shard cannot have; see `fastkv lease list`")
-        if own != ALL_SLOTS and table.user_key_count:
+        if record.own.slots != ALL_SLOTS and table.user_key_count and not record.sweeping:
             raise self._refusal("has keys, so it must get all slots; initialize it alone, and then split it")
 
     def _check_undo(self, slots: Slots | None) -> None:

@@ -42,7 +42,7 @@ cdef class ShardState:
         after = ALL_SLOTS if record is None else record.own.slots
         if load_u64(body) != version or record is None and is_copy:
             return Status.CHANGE_REFUSED
-        if old is None and (keys.leases.count or after != ALL_SLOTS and keys.user_key_count):
+        if old is None and (keys.leases.count or after != ALL_SLOTS and keys.user_key_count and not record.sweeping):
             return Status.CHANGE_REFUSED        # a client was faster than `fastkv shard init`
         if after != before:         # so that a revision tells which slots a view has
             keys.finish_entry(True)

@@ -36,11 +36,14 @@ def follow_redis(
     cutover: bool,
     detach: bool,
     primary_only: bool,
+    partial: bool,
     as_json: bool,
 ) -> None:
     """Follow a Redis until a signal arrives, or until the cutover is complete."""
     source = RedisSource(url, timeout_s)
-    choice, primary = _select_databases(source.url_db, choice), Primary(source)
+    choice, primary = _select_databases(source.url_db, choice), Primary(source, is_partial=partial)
+    if partial and choice.source is not None:
+        raise click.UsageError("a shard is followed with all its databases: select none, also in the URL")
     progress = Progress(primary, as_json=as_json)
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)    # a cutover must end its pause
     try:
@@ -120,7 +123,8 @@ def _cut_over(primary: Primary, fence: Fence, target: Target, follower: Follower
     target.waits_for_cluster = True
     with progress, returning_on_failure(target, progress):
         paused_s = cutover.run(primary.source.timeout_s)
-    message = f"cutover complete, {paused_s:.2f} s after pausing Redis' writers: point the clients at fastkv"
+    step = "after the last shard's, run `fastkv shard init`" if target.state.slots else "point the clients at fastkv"
+    message = f"cutover complete, {paused_s:.2f} s after pausing Redis' writers: {step}"
     return _Result(message, paused_s)
 
 

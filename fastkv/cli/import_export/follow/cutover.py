@@ -103,6 +103,7 @@ class Cutover:
         paused_s = time.monotonic()
         try:
             self._fence.close()
+            slots = self._primary.slots()
             self._catch_up(timeout_s)
             for db, keys in self._held.pages():
                 release(self._target, db, keys, 0)
@@ -110,7 +111,7 @@ class Cutover:
             self._abandon_pause(error)
             raise
         try:
-            self._target.apply([], self._target.state._replace(phase="finished"))
+            self._target.apply([], self._target.state._replace(phase="finished", slots=slots))
         except OutcomeUnknown as error:     # if it has finished, further writes to Redis would be lost
             raise OutcomeUnknown(f"{error}. Redis' writers are still paused: run --cutover again") from None
         except FollowError as error:

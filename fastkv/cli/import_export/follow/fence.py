@@ -33,6 +33,7 @@ class Fence:
     def survey(self, known: Iterable[Announcement] = ()) -> None:
         """Find the replicas and Sentinels, and check that each server can be paused. Change nothing."""
         self._primary.require_only_shard()
+        self._primary.slots()
         self._pause_primary(0)
         if self._primary_only:
             return

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from fastkv.cli.import_export.follow.errors import FollowError
 from fastkv.cli.import_export.follow.server import Server
+from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.wire.resp import ReplyError
 
 
@@ -20,15 +21,32 @@ class Position(NamedTuple):
 
 
 class Primary(Server):
-    """The server at the source's URL."""
+    """The server at the source's URL. With `is_partial`, it is one shard of a Redis Cluster."""
+
+    def __init__(self, source: RedisSource, *, is_partial: bool = False) -> None:
+        super().__init__(source)
+        self._is_partial = is_partial
 
     def require_only_shard(self) -> None:
-        """Raise FollowError if other servers have some of the keys."""
-        if self.source.is_shard():
+        """Raise FollowError if other servers have some of the keys, unless that is expected."""
+        if not self._is_partial and self.source.is_shard():
             raise FollowError(
-                f"{self.name} is one shard of a Redis Cluster, which cannot be followed: stop the writers, and import "
-                "from every primary with --allow-partial. If it is the only shard, its user needs +cluster|info"
+                f"{self.name} is one shard of a Redis Cluster: follow every primary into a cluster of its own, with "
+                "--allow-partial. If it is the only shard, its user needs +cluster|info"
             )
+
+    def slots(self) -> str:
+        """Return the hash slots of a partial source. Raise FollowError while one of them migrates."""
+        if not self._is_partial:
+            return ""
+        try:
+            nodes = [line.split() for line in self.call("CLUSTER", "NODES").decode(errors="replace").splitlines()]
+        except ReplyError as error:
+            raise FollowError(f"--allow-partial needs a Redis Cluster, and +cluster|nodes ({error})") from None
+        slots = ",".join(run for fields in nodes if "myself" in fields[2] for run in fields[8:])
+        if "[" in slots:
+            raise FollowError(f"{self.name} is migrating a slot: let that finish, or run `redis-cli --cluster fix`")
+        return slots
 
     def position(self) -> Position:
         """Return the end of the stream."""

@@ -161,6 +161,8 @@ class State(NamedTuple):
     """The function libraries that came from Redis."""
     sentinels: Sequence[Announcement] = ()
     """The Sentinels that a cutover may have suspended."""
+    slots: str = ""
+    """The hash slots that a shard of a Redis Cluster had at its cutover, for `fastkv shard init`."""
 
     def invalidated(self) -> State:
         """Return the state of a copy that a new snapshot must replace."""
