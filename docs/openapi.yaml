@@ -1345,6 +1345,7 @@ components:
             code:
               enum:
                 - INVALID_JSON
+                - CROSS_SLOT
                 - EMPTY_BODY
                 - INVALID_KEY
                 - INVALID_DATABASE

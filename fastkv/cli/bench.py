@@ -27,6 +27,7 @@ from fastkv.cli.options import (
 from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
+from fastkv.errors import Sharded
 
 LEADER_TIMEOUT_S = 5.0
 DEFAULT_COUNT = 100_000
@@ -115,6 +116,7 @@ def bench(
         fail(str(error), "USAGE", Exit.USAGE, as_json=as_json)
     with exit_on_error(as_json=as_json):
         leader = str(leader_address(endpoints, LEADER_TIMEOUT_S))
+        asyncio.run(_require_all_slots(leader))
         if db:      # the client checks that the database exists; the generator does not
             asyncio.run(_current_revision(endpoints))
         writes = fill_first or not WRITES.isdisjoint(mix)
@@ -151,6 +153,12 @@ def bench(
             else:
                 _show(result, keys, value_bytes)
     sys.exit(_exit_status(result))
+
+
+async def _require_all_slots(leader: str) -> None:
+    async with async_client(leader, timeout=LEADER_TIMEOUT_S) as kv:
+        if len((await kv.status()).get("shards", ())) > 1:
+            raise Sharded(f"{leader} is one of several shards: measure them with `redis-benchmark --cluster`")
 
 
 def _exit_status(result: dict[str, Any]) -> Exit:

@@ -71,12 +71,14 @@ def test_what_cannot_be_sharded_says_why(shards):
             pinned.put(HIGH, "1")
         assert not list(kv.scan())
     assert "a split would divide their keys" in shards.refusal("lock", "nightly", "--", "true")
+    assert "redis-benchmark --cluster" in shards.refusal("bench")
 
 
 def test_the_command_line_routes_and_merges(shards):
     for key in "cab":
         shards.run("put", key, key.upper())
     assert shards.run("get", "a").strip() == "A"
+    shards.run("inspect", "test")
     assert shards.run("scan", "").split() == shards.run("mget", *"abc").split() == list("aAbBcC")
     assert [line.split()[:3] for line in shards.run("shard", "status").splitlines()[1:]] == [
         ["a", "0-5460", "serving"], ["b", "5461-10921", "serving"], ["c", "10922-16383", "serving"],

@@ -13,13 +13,15 @@ import click
 
 from fastkv.cli.options import data_options
 from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
-from fastkv.errors import FastKVError, OutcomeUnknown
+from fastkv.errors import FastKVError, Moved, OutcomeUnknown
 
 if TYPE_CHECKING:
     from fastkv.client import AsyncClient
 
 Step = dict[str, Any]
 PREFIX = "fastkv-inspect-test/"
+MAX_KEYS = 1000
+"""How many random keys are tried to find one that belongs to a shard."""
 
 
 @click.command(name="test")
@@ -62,13 +64,16 @@ async def _test_all(endpoints: str, timeout_s: float) -> list[Step]:
 
 async def _test_through(writer: str, clients: dict[str, AsyncClient]) -> list[Step]:
     """Put a key through one node and read it on every node, then delete it and read it again."""
-    key, value = f"{PREFIX}{secrets.token_hex(8)}", secrets.token_hex(8)
+    value = secrets.token_hex(8)
 
     async def read_everywhere(name: str, expected: str | None) -> list[Step]:
         found = await asyncio.gather(*(_outcome(_read(client, key)) for client in clients.values()))
         return [_step_result(name, reader, text, expected) for reader, text in zip(clients, found, strict=True)]
 
-    put = await _outcome(clients[writer].put(key, value))
+    for _ in range(MAX_KEYS):
+        key = f"{PREFIX}{secrets.token_hex(8)}"
+        if not isinstance(put := await _outcome(clients[writer].put(key, value)), Moved):
+            break
     steps = [_step_result("put", writer, put, ...)]
     if isinstance(put, FastKVError) and not isinstance(put, OutcomeUnknown):
         return steps  # the put was not applied
