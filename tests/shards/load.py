@@ -17,11 +17,27 @@ from redis.retry import Retry
 from fastkv.chaos.ports import HOST
 from tests.framework.clients import TIMEOUT_S
 from tests.framework.cluster import eventually
-from tests.shards.deployment import HIGH, LOW
+from tests.redis.clients.writers import Writer
+from tests.shards.deployment import HIGH, LOW, cluster_port
 
 FILL = "for i = ARGV[1], ARGV[1] + 9999 do redis.call('zadd', KEYS[1], 0, string.format('%012d', i)) end"
 FAILED = object()
 TTL_MS = 700
+CLIENTS = {
+    "redis-py": "RedisCluster('127.0.0.1', PORT)",
+    "ioredis": "new Redis.Cluster([{host: '127.0.0.1', port: PORT}])",
+    "Valkey GLIDE": "GlideClusterClient.create(GlideClusterClientConfiguration([NodeAddress('127.0.0.1', PORT)], "
+    "request_timeout=60_000, advanced_config=AdvancedGlideClusterClientConfiguration(60_000)))",
+}
+
+
+def start_writers(deployment):
+    """Start a process for each of the CLIENTS, and wait until it writes."""
+    clients = {name: code.replace("PORT", str(cluster_port(deployment.seed))) for name, code in CLIENTS.items()}
+    writers = [deployment.enter_context(Writer(name, code, deployment.directory)) for name, code in clients.items()]
+    for writer in writers:
+        writer.wait_for_writes()
+    return writers
 
 
 def fill_hot_set(deployment, members):

@@ -15,9 +15,11 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.cli.conftest import Fastkv
 from tests.cli.in_process import run
-from tests.framework.clients import binary_client, redis_client
+from tests.framework.clients import PASSWORD, binary_client, messages, redis_client, subscribed
 from tests.framework.cluster import eventually
-from tests.shards.deployment import HIGH, LOW
+from tests.framework.security import add_user
+from tests.shards.deployment import HIGH, LOW, Deployment
+from tests.shards.load import start_writers
 
 pytestmark = pytest.mark.e2e
 
@@ -47,6 +49,21 @@ def test_a_cluster_in_use_becomes_the_first_shard_and_returns(deployment):
         assert "shard split" in deployment.refusal("shard", "init", used.endpoints, empty.endpoints)
         deployment.run("shard", "init", "--undo", used.endpoints)
         assert (etcdctl(), client.mset({LOW: 1, HIGH: 1})) == (str(count), True)
+
+
+def test_shards_need_only_a_user_with_the_permission_backup_on_the_first(tmp_path):
+    with Deployment(tmp_path, secure=True, settings={"shards": {"user": "shards"}}) as deployment:
+        a, b = deployment.add("a"), deployment.add("b")
+        a.start()
+        b.start()
+        deployment.run("role", "set", "shards", "--right", "backup")
+        add_user(a, "shards", "shards", password=PASSWORD)
+        deployment.run("shard", "init", a.endpoints, b.endpoints)
+        deployment.wait_until_serving(a, b)
+        deployment.wait_until_serving(a, b, d := deployment.split(b, deployment.add("d")))
+        with subscribed(redis_client(*d), "news") as subscriber, redis_client(*a) as publisher:
+            publisher.publish("news", "hello")
+            assert messages(subscriber, 1) == [b"hello"]
 
 
 def test_a_shard_without_a_majority_stops_only_its_own_slots(deployment):
@@ -108,8 +125,10 @@ def test_all_shards_are_restored_beside_the_running_ones(deployment, tmp_path, w
 
 
 @pytest.mark.long
+@pytest.mark.needs("node")
 def test_all_nodes_restart_in_turn_without_a_failed_write(deployment):
     clusters = deployment.start(a=3, b=3)
+    writers = start_writers(deployment)
 
     def restart():
         for cluster in clusters:
@@ -123,6 +142,9 @@ def test_all_nodes_restart_in_turn_without_a_failed_write(deployment):
         while not restarted.done():
             assert kv.incr(LOW) == kv.incr(HIGH) == (count := count + 1)
         restarted.result()
+        for writer in writers:
+            writer.wait_for_writes()
+            assert all(kv.get_many(writer.acknowledged))
     deployment.wait_until_serving(*clusters)
     assert not [node.log_path for cluster in clusters for node in cluster if "Traceback" in node.log_text()]
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 
 import fastkv
+from fastkv.chaos.ports import HOST
 from fastkv.cli.local_cluster.postgres import postgres_settings
 from tests.e2e.capacity import MIB, mounted
 from tests.framework.clients import TIMEOUT_S, binary_client, redis_client, subscribed
@@ -91,6 +93,37 @@ def test_both_sides_keep_all_kinds_of_data_and_return_the_space(deployment):
             assert (client.expiretime(tag), client.xpending(f"{tag}stream", "group")["pending"]) == (4_000_000_000, 1)
             assert (client.fcall("one", 0), client.dbsize()) == (1, 202)
         assert "1.0 GiB" in deployment.run("quota", "list", "--endpoints", node.endpoint)
+
+
+@pytest.mark.long
+def test_the_largest_value_long_requests_and_eviction_are_replayed(deployment):
+    (source,), value = deployment.start(a=1), os.urandom(64 * MIB)
+    standby = deployment.begin(source, deployment.add("d", 3))
+    deployment.run("quota", "set", "--db", 1, "1MiB", "--policy", "allkeys-lru")
+    with redis_client(*source, db=1) as cache, deployment.redis() as client, deployment.client() as kv:
+        kv.put(f"{HIGH}native", value)
+        client.set(HIGH, value)
+        client.eval("for i = 1, 150000 do redis.call('set', KEYS[1] .. i, i) end", 1, f"{HIGH}many")
+        assert kv.delete_prefix(f"{HIGH}many") == 150_000
+        assert all(cache.set(number, bytes(4000)) for number in range(2000))
+        standby.start()
+        deployment.finish(standby)
+        deployment.wait_until_serving(source, standby)
+        assert (client.get(HIGH) == value, kv.get(f"{HIGH}native").value == value) == (True, True)
+        assert 50 < standby.wait_until_equal()["keys"] < 300
+
+
+def test_a_pop_that_was_never_delivered_is_recovered_on_the_new_shard(tmp_path):
+    with Deployment(tmp_path, settings={"server": {"redis_pop_recovery": True}}) as deployment:
+        (source,), job = deployment.start(a=1), bytes(12 * MIB)     # more than the sockets buffer
+        with deployment.redis() as client, socket.create_connection((HOST, deployment.seed.raft_port)) as stuck:
+            client.rpush(HIGH, job)
+            stuck.sendall(f"BLPOP {HIGH} 0\r\n".encode())
+            eventually(lambda: not client.llen(HIGH))
+            deployment.wait_until_serving(source, deployment.split(source, deployment.add("d")))
+            stuck.close()
+            assert len(client.blpop(HIGH, TIMEOUT_S // 2)[1]) == len(job)
+        assert source.leader().health()["keys"] == 0
 
 
 def test_a_split_is_cancelled_before_the_release(deployment):

@@ -5,34 +5,23 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from contextlib import ExitStack
 
 import pytest
 
 from fastkv.chaos.ports import free_ports
 from tests.framework.cluster import eventually
-from tests.redis.clients.writers import Writer
-from tests.shards.deployment import Deployment, cluster_port, release, states
-from tests.shards.load import Load
+from tests.shards.deployment import Deployment, release, states
+from tests.shards.load import Load, start_writers
 
 pytestmark = [pytest.mark.e2e, pytest.mark.alone, pytest.mark.needs("redis-benchmark")]
-
-CLIENTS = {
-    "redis-py": "RedisCluster('127.0.0.1', PORT)",
-    "ioredis": "new Redis.Cluster([{host: '127.0.0.1', port: PORT}])",
-    "Valkey GLIDE": "GlideClusterClient.create(GlideClusterClientConfiguration([NodeAddress('127.0.0.1', PORT)], "
-    "request_timeout=60_000, advanced_config=AdvancedGlideClusterClientConfiguration(60_000)))",
-}
 
 
 @pytest.mark.needs("node")
 @pytest.mark.parametrize("members", [20_000, pytest.param(1_000_000, marks=pytest.mark.long)])
-def test_no_client_gets_an_error(deployment, tmp_path, members):
+def test_no_client_gets_an_error(deployment, members):
     (source,) = deployment.start(a=3)
-    with ExitStack() as stack:
-        clients = {name: code.replace("PORT", str(cluster_port(deployment.seed))) for name, code in CLIENTS.items()}
-        writers = [stack.enter_context(Writer(name, code, tmp_path)) for name, code in clients.items()]
-        load = stack.enter_context(Load(deployment, source, members).running())
+    writers = start_writers(deployment)
+    with Load(deployment, source, members).running() as load:
         deployment.wait_until_serving(source, deployment.split(source, deployment.add("d", 3)))
         for writer in writers:
             writer.wait_for_writes()

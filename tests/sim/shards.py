@@ -40,14 +40,15 @@ def split_in(stored):
 
 
 class Deployment:
-    """One seed. `standby_ahead_ms` is the error of the standbys' wall clocks."""
+    """One seed. `standby_ahead_ms` is the error of the standbys' wall clocks, and `settings` override the plan."""
 
-    def __init__(self, seed, *, faults=True, cancels=0.4, rivals=0.3, standby_ahead_ms=0):
+    def __init__(self, seed, *, faults=True, cancels=0.4, rivals=0.3, standby_ahead_ms=0, **settings):
         plan = draw(seed, Feature.LONG_REQUESTS if seed % 3 == 2 else NO_FEATURES)
         self.plan = replace(
             plan, applications=1, snapshot_chunk_bytes=20_000, fault_us=tuple(2 * each for each in plan.fault_us),
             faults=tuple(each for each in plan.faults if each[0] != "wrong wall clock"),
         ).sized_for_keys()  # fmt: skip
+        self.plan = replace(self.plan, **settings)
         self.seed, self._has_faults, self._cancels, self._rivals = seed, faults, cancels, rivals
         self._standby_ahead_ms = standby_ahead_ms
         self.worlds, self.running, self.outcomes, self._cleanups = {}, [], [], ExitStack()
@@ -187,6 +188,9 @@ class Deployment:
             for one, other in combinations(self._slots, 2):
                 if self._owned(one) & self._owned(other):
                     raise Violation(f"two owners: {one.name} and {other.name} have the same slots")
+        self._check_replay(world, table)
+
+    def _check_replay(self, world, table):
         position = table.shard.position
         if position and self._source_of[world].oracle.states.get(position, table.state_hash) != table.state_hash:
             raise Violation(f"diverged standby: {world.name} differs from its source at entry {position}")

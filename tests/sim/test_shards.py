@@ -7,6 +7,7 @@ from unittest import mock
 
 import pytest
 
+from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.requests.reads import ReadPath
@@ -22,6 +23,10 @@ from tests.sim.shards import Deployment
 pytestmark = pytest.mark.integration
 
 HOUR_MS = 3_600_000
+SLOW_JOINS = {
+    "faults": True, "fault_us": (10**9, 10**9), "changes": (("add", 1),), "change_us": (50_000, 100_000), "rivals": 1,
+    "snapshot_chunk_bytes": 200,
+}  # fmt: skip
 
 
 @pytest.mark.long
@@ -40,6 +45,10 @@ def test_a_cancellation_races_with_the_takeover():
 
 def test_a_new_shard_continues_from_the_time_of_its_source():
     assert Deployment(0, faults=False, cancels=0, standby_ahead_ms=HOUR_MS).run(attempts=1).outcomes == ["done"]
+
+
+def test_members_join_a_standby():
+    assert "done" in [Deployment(seed, cancels=0, **SLOW_JOINS).run(1).outcomes[0] for seed in range(3)]
 
 
 def as_if_active(cls, name):
@@ -79,6 +88,9 @@ def take_back_unasked(self, record, request):
 
 BUGS = {
     "a standby serves reads": (as_if_active(ReadPath, "start"), "lost write|early expiry", {}),
+    "a standby's new member serves the reads from before its snapshot": (
+        mock.patch.object(ReadPath, "refuse_all"), "lost write|early expiry", SLOW_JOINS,
+    ),
     "a standby takes writes": (as_if_active(WritePath, "_can_propose"), "diverged|lost write", {}),
     "a standby expires keys": (as_if_active(ClusterTime, "tick"), "diverged", {}),
     "an entry is copied twice": (mock.patch.object(ShardLog, "copy", copy_twice), "diverged|corrupt", {}),
@@ -102,3 +114,15 @@ def test_a_planted_bug_is_caught(name):
     patch, violation, options = BUGS[name]
     with patch, pytest.raises(Violation, match=violation):
         [Deployment(seed, **{"faults": False, "cancels": 0, "rivals": 0} | options).run(1) for seed in range(40)]
+
+
+@pytest.mark.interpreted
+def test_a_standby_that_has_diverged_never_takes_over():
+    def drop_writes(self, batch, first_index, done, copy=ShardLog.copy):
+        builder = BatchBuilder()
+        for kind, body in batch.entries():
+            builder.append(*((kind, body) if kind == Kind.ENTRY_SHARDS else (Kind.NOOP, b"")))
+        copy(self, builder.take(), first_index, done)
+
+    with mock.patch.object(ShardLog, "copy", drop_writes), mock.patch.object(Deployment, "_check_replay"):
+        assert Deployment(0, faults=False, cancels=0, rivals=0).run(1).outcomes == ["taken back"]
