@@ -51,7 +51,7 @@ LOADS: dict[str, tuple[type[Api], Callable[[Any, str], object]]] = {
     "SET": (Redis, lambda client, key: client.send("SET", key, VALUE)),
     "GET": (Redis, lambda client, key: client.send("GET", key)),
     "HSET": (Redis, lambda client, key: client.send("HSET", f"hash:{key}", "field", f"{time.time_ns()}")),
-    "MULTI": (Redis, lambda client, key: client.transact({key: VALUE, f"other:{key}": VALUE})),
+    "MULTI": (Redis, lambda client, key: client.transact({key: VALUE, f"of:{{{key}}}": VALUE})),
     "native put": (Binary, lambda client, key: client.put(key, VALUE.encode())),
     "HTTP put": (Http, lambda client, key: client.put(key, VALUE.encode())),
     "gRPC put": (Etcd, lambda client, key: client.put(key, VALUE.encode())),
@@ -65,15 +65,19 @@ def main() -> int:
     parser.add_argument("--checkout", type=Path, default=CHECKOUT, help="measure this built checkout instead")
     parser.add_argument("--profiles", type=Path, metavar="DIRECTORY", help="keep callgrind's files here")
     parser.add_argument("--record", action="store_true", help=f"save the counts in {RECORDED.name}, for the tests")
+    parser.add_argument("--sharded", action="store_true", help="make the cluster a shard, which has no gRPC put")
     options = parser.parse_args()
-    if unknown := set(options.loads.split(",")).difference(LOADS):
+    loads = [name for name in options.loads.split(",") if not (options.sharded and name == "gRPC put")]
+    if options.sharded and options.record:
+        parser.error("--record is for the counts of an ordinary cluster: omit --sharded")
+    if unknown := set(loads).difference(LOADS):
         parser.error(f"unknown --loads: {', '.join(sorted(unknown))}; choose from {', '.join(LOADS)}")
     if not shutil.which("valgrind"):
         parser.error("valgrind not found; on Debian or Ubuntu: sudo apt-get install valgrind")
     print("| Thousands of instructions | Leader | Follower |\n|---|---:|---:|")
     with common.record_results(options) as results:
         counts = results["counts"] = {}
-        for name, found in measure(options.loads.split(","), options.data_dir, options.checkout, options.profiles):
+        for name, found in measure(loads, options.data_dir, options.checkout, options.profiles, options.sharded):
             counts[name] = found
             print(f"| {name} | {found['leader'] / 1000:.1f} | {found['follower'] / 1000:.1f} |", flush=True)
     if options.record:
@@ -96,6 +100,7 @@ def measure(
     parent: Path,
     checkout: Path = CHECKOUT,
     profiles: Path | None = None,
+    is_sharded: bool = False,
     is_low_enough: Callable[[str, str, int], bool] = lambda load, role, count: False,
 ) -> Iterator[tuple[str, dict[str, int]]]:
     """Yield each load's name, and its instructions per request by role. `is_low_enough` can end the rounds."""
@@ -111,6 +116,9 @@ def measure(
         eventually(     # earlier releases begin with version 1, and need all nodes to leave it
             lambda: leader.status()["protocol_version"] > 1, within_s=START_S, every_s=1, what="the protocol's upgrade"
         )
+        if is_sharded:
+            init = [sys.executable, "-m", "fastkv", "shard", "init", leader.endpoint, "--timeout", str(START_S)]
+            subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
         count = partial(_count, counted, servers.directory, profiles)
         with third.paused():
             time.sleep(SETTLE_S)

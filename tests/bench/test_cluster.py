@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from itertools import islice
@@ -87,3 +88,10 @@ def test_postgres_password_file_has_an_absolute_path(
     settings = common.storage_settings(parser.parse_args(["--postgres", "postgresql://me:word@127.0.0.1/db"]))
     monkeypatch.chdir(tmp_path.parent)
     assert Path(settings["storage"]["postgres"]["password_file"]).read_text() == "word"
+
+
+@pytest.mark.needs("redis-benchmark")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create cgroups")
+def test_emulated_machines(tmp_path: Path) -> None:
+    rows = measured("shards", tmp_path, "scaling", "--seconds", "1")
+    assert [label for label, row in rows.items() if row["writes/s"]] == ["1 shards", "2 shards", "4 shards"]
