@@ -98,6 +98,9 @@ class Shard:
     nodes: tuple[Endpoints, ...] = ()
     """Clients should prefer the first."""
 
+    def __repr__(self) -> str:      # Python refuses to print an integer of this size
+        return f"Shard({self.to_json()})"
+
     @cached_property
     def _bitmap(self) -> bytes:
         return self.slots.to_bytes(SLOT_COUNT // 8, "little")
@@ -159,6 +162,9 @@ class Split:
     """The source keeps its log after this entry."""
     standby: str = ""
     """Once the slots are released: a disk ID of the only cluster that may take them over."""
+
+    def __repr__(self) -> str:
+        return f"Split({format_slots(self.slots)!r}, {self.index}, {self.standby!r})"
 
 
 @dataclass(frozen=True)

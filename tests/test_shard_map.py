@@ -9,7 +9,18 @@ from redis.crc import key_slot
 
 from fastkv._core.state.shards.slots import Slots
 from fastkv.codec import prefix_end
-from fastkv.shard_map import Shard, ShardRecord, format_slots, parse_slots, resolve, slot_of, slot_of_range, upper_half
+from fastkv.shard_map import (
+    ALL_SLOTS,
+    Shard,
+    ShardRecord,
+    Split,
+    format_slots,
+    parse_slots,
+    resolve,
+    slot_of,
+    slot_of_range,
+    upper_half,
+)
 
 KEYS = [bytes(letters) for length in range(1, 6) for letters in product(b"{}a\xff", repeat=length)]
 
@@ -42,3 +53,7 @@ def test_invalid_slots_are_named(text):
 def test_the_newest_claim_wins():
     claims = [Shard("a", 0b0111, 1), Shard("d", 0b0100, 2), Shard("lost", 0b1000, 1), Shard("restored", 0b1000, 3)]
     assert [(each.name, each.slots) for each in resolve(claims, taken=1)] == [("a", 2), ("d", 4), ("restored", 8)]
+
+
+def test_a_record_can_be_printed():
+    assert repr(ShardRecord("", "", Shard("a", ALL_SLOTS), split=Split(ALL_SLOTS, 1))).count("0-16383") == 2

@@ -4,6 +4,7 @@ from typing import final
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.shards.slots import Slots
 
+ALL_SLOTS: int
 RECORD_KEY: bytes
 POSITION_KEY: bytes
 

@@ -2,6 +2,8 @@ from typing import final
 
 from fastkv.shard_map import ShardRecord
 
+ALL_SLOTS: int
+
 def moved_message(slot: int) -> bytes: ...
 
 @final
