@@ -273,14 +273,17 @@ class Authenticator:
             self._pending[digest] = [on_result]
             stored = self.access.users.get(name, User()).password
             checked = self._on_thread(verify_password, stored, password)
-            checked.add_done_callback(lambda done: self._on_verified(name, stored, digest, done))
+            checked.add_done_callback(lambda done: self._on_verified(name, password, stored, digest, done))
 
-    def _on_verified(self, name: str, stored: str, digest: bytes, done: asyncio.Future[bool]) -> None:
-        user = self.access.users.get(name)      # the password may have changed meanwhile
+    def _on_verified(self, name: str, password: str, stored: str, digest: bytes, done: asyncio.Future[bool]) -> None:
+        user = self.access.users.get(name)
         if not done.cancelled() and isinstance(done.exception(), MemoryError):
             log.warning("cannot check a password: %s; raise the node's memory limit", done.exception())
             self._notify(digest, None, BUSY)
-        elif not done.cancelled() and done.result() and user is not None and user.password == stored:
+        elif not done.cancelled() and user is not None and user.password != stored:
+            for on_result in self._pending.pop(digest):     # the new hash may be of the same password
+                self._check_password(name, password, on_result)
+        elif not done.cancelled() and done.result() and user is not None:
             self._verified[digest] = stored
             self._notify(digest, self.caller_for(name), "")
         else:

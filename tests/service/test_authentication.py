@@ -12,7 +12,7 @@ import pytest
 
 from fastkv.kv.auth import AuthDocument
 from fastkv.service import authentication
-from fastkv.service.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_token
+from fastkv.service.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_password, hash_token
 from fastkv.service.principal import UNRESTRICTED, Caller
 from tests.server.users import PASSWORD, known_users, made
 
@@ -120,13 +120,14 @@ def test_a_token_also_expires_for_authenticated_connections() -> None:
     asyncio.run(scenario())
 
 
-def test_a_password_that_is_changed_while_it_is_checked_is_wrong() -> None:
+@pytest.mark.parametrize(("new", "reason"), [("another", BAD_PASSWORD), (PASSWORD, "")])
+def test_a_password_that_is_set_during_a_check_decides_it(new: str, reason: str) -> None:
     async def scenario() -> None:
         users = made(known_users())
         asking = asyncio.create_task(ask(users, basic("alice", PASSWORD)))
         await asyncio.sleep(0)
-        users.access = known_users({"set": "user", "name": "alice", "password": "another hash"})
-        assert await asking == (None, BAD_PASSWORD)
+        users.access = known_users({"set": "user", "name": "alice", "password": hash_password(new)})
+        assert await asking == (None if reason else users.caller_for("alice"), reason)
         users.close()
 
     asyncio.run(scenario())
