@@ -13,6 +13,7 @@ from fastkv.api.etcd.schema import METHODS
 from fastkv.api.etcd.unimplemented import PATHS_BY_ROUTE
 from fastkv.api.http import console, routes
 from fastkv.api.redis.dispatch import COMMANDS
+from fastkv.wire.shards import Ask
 from tests.framework.clients import login_of, raw_client, redis_client
 from tests.framework.cluster import Node
 from tests.framework.security import add_user, running_secure_cluster
@@ -82,8 +83,8 @@ ETCD_OPEN = {"Cluster/MemberList", "Maintenance/Status", "Maintenance/Alarm", "A
 """None of them changes anything."""
 BINARY_KEYS = "GET PUT DELETE SCAN INCR TXN WATCH LEASE LEASES SESSION APPEND_VALUE GET_AND_SET GET_AND_DELETE "
 BINARY_KEYS += "DELETE_RANGE COMPACT"
-BINARY_OPEN = "HELLO PING STATUS"
-ADMIN_ACTIONS = ("add", "promote", "remove", "update", "transfer", "rules", "access", "unknown")
+BINARY_OPEN = "HELLO PING STATUS SHARD"
+ADMIN_ACTIONS = ("add", "promote", "remove", "update", "transfer", "rules", "access", "shard", "unknown")
 ADMIN_ACTIONS += ("quotas", "quota", "defrag", "usage", "hotkeys", "slowlog", "clients", "settings", "configure")
 
 
@@ -175,5 +176,7 @@ def test_binary_requests(node: Node) -> None:
     statuses = {opcode.name: status_of(node, opcode, bytes(8)) for opcode in others}
     known = {name: status for name, status in statuses.items() if status != Status.UNKNOWN_OPCODE}
     assert known == {"LOG": Status.PERMISSION_DENIED, "BACKUP": Status.PERMISSION_DENIED}
+    allowed = {ask for ask in Ask if status_of(node, Opcode.SHARD, bytes([ask])) != Status.PERMISSION_DENIED}
+    assert allowed == {Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION}
     for action in ADMIN_ACTIONS:
         assert status_of(node, Opcode.ADMIN, b'{"do": "%b"}' % action.encode()) == Status.PERMISSION_DENIED

@@ -9,8 +9,6 @@ import subprocess
 import pytest
 
 import fastkv
-from fastkv.codec import Opcode, Status
-from fastkv.wire.shards import Ask
 from tests.framework.clients import PASSWORD, binary_client, binary_options
 from tests.framework.cluster import eventually
 from tests.framework.security import add_user
@@ -113,12 +111,6 @@ def test_users_are_the_same_on_all_shards(shards):
         assert [kv.incr(f"app:{tag}") for tag in (LOW, MIDDLE, HIGH)] == [1, 1, 1]
         with pytest.raises(fastkv.PermissionDenied):
             kv.get(HIGH)
-
-    async def ask(what):
-        async with fastkv.AsyncClient(shards.seed.endpoint, **binary_options(shards.seed, "app")) as kv:
-            return (await kv._router.seed.read(60, Opcode.SHARD, bytes([what]))).status
-
-    assert {asyncio.run(ask(what)) for what in (Ask.USERS, Ask.ENTRIES, Ask.PUBLISH)} == {Status.PERMISSION_DENIED}
     (last,) = shards.clusters[2]
     shards.run("user", "remove", "app", "--endpoints", last.endpoint)
     eventually(lambda: last.request("GET", "/kv/app:{a}", None, {"Authorization": "Bearer app.secret"})[0] == 401)
