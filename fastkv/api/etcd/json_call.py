@@ -65,8 +65,8 @@ class JsonCall(Call):
         self._input: Iterator[None] | None = None
         """The remaining work on the body."""
         self._messages: deque[bytes] = deque()
-        """Response messages. The first is removed once it is completely converted."""
-        self._message_bytes = 0
+        """Response messages. The first is emptied once it is parsed, and removed once it is converted."""
+        self._message_bytes = self._parsed_bytes = 0
         self._pieces: Iterator[bytes] | None = None
         """The remaining JSON of the first message."""
         self._text = bytearray()
@@ -200,13 +200,15 @@ class JsonCall(Call):
         """Append more of the first message to `_text`. Return whether the message is complete."""
         if self._pieces is None:
             self._pieces = encode_message(self._method.response.FromString(self._messages[0]))
+            self._parsed_bytes, self._messages[0] = len(self._messages[0]), b""
         text = self._text
         for piece in self._pieces:
             text += piece
             if len(text) > limit_bytes or is_over():
                 return False
         self._pieces = None
-        self._message_bytes -= len(self._messages.popleft())
+        self._messages.popleft()
+        self._message_bytes -= self._parsed_bytes
         return True
 
     def _take_text(self) -> bytes:
