@@ -83,7 +83,7 @@ RUN touch /started \
        --shell /usr/sbin/nologin fastkv \
     && install -d -o fastkv -g 0 -m 0770 /var/lib/fastkv /var/lib/fastkv/certs \
     && cd /usr/lib/python3.11 \
-    && rm -rf ensurepip idlelib lib2to3 pydoc_data test \
+    && rm -rf ensurepip idlelib lib2to3 pydoc_data test _pydecimal.py turtle.py \
     && rm -f lib-dynload/nis.* lib-dynload/_test* \
     && dpkg --purge --force-depends libnsl2 libtirpc3 libtirpc-common libgssapi-krb5-2 libkrb5-3 \
        libk5crypto3 libkrb5support0 libkeyutils1 \
