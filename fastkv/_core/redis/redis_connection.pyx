@@ -35,7 +35,7 @@ from fastkv._core.redis.dispatcher cimport AFTER_MESSAGES, DISPATCHED, Dispatche
 from fastkv._core.redis.multi_queue cimport MultiQueue
 from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
 from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.slices cimport borrow
+from fastkv._core.redis.slices cimport borrow, is_option
 
 from fastkv._core.frontend.resp import RespProtocolError
 
@@ -91,6 +91,8 @@ cpdef enum Wait:
 cdef struct Burst:
     Py_ssize_t nbytes               # received since the connection was last idle
     bint is_pipelined               # the client has sent several commands without waiting for a reply
+    bint has_exec
+    bint is_transaction             # it ends with its only EXEC, so the client waits before it sends more
 
 
 @cython.final
@@ -237,7 +239,8 @@ cdef class RedisConnection(Dispatcher):
             self.burst.is_pipelined = True
         elif self.reader.end == 0 and not self.reader.expected_count:
             self.burst.is_pipelined = self.is_long_burst()
-            self.burst.nbytes = 0
+            self.burst.nbytes, self.burst.has_exec = 0, False
+        self.burst.is_transaction = False
         self.burst.nbytes += nbytes
         self.activity.input_bytes += nbytes
         self.reader.received(nbytes)
@@ -367,6 +370,8 @@ cdef class RedisConnection(Dispatcher):
         cdef RequestReader reader = self.reader
         cdef Arguments arguments = self.commands.arguments
         cdef bint is_last = reader.start + reader.parsed_bytes == reader.end
+        cdef bint is_exec = not reader.oversized and reader.count == 1 and is_option(
+            Key(reader.data + reader.start + reader.arguments[0].at, reader.arguments[0].nbytes), b"exec")
         cdef Verdict verdict = FOR_OWNER
         cdef Py_ssize_t i
         self.burst.is_pipelined |= not is_last
@@ -389,6 +394,8 @@ cdef class RedisConnection(Dispatcher):
             return False
         else:
             self.pass_to_owner()
+        if is_exec:
+            self.burst.is_transaction, self.burst.has_exec = is_last and not self.burst.has_exec, True
         # Closing the connection after an oversized request would make the client resend the commands before it.
         reader.skips = not reader.unauthenticated
         self.slice_commands += self.pipeline.stage == EMPTY
@@ -606,7 +613,8 @@ cdef class RedisConnection(Dispatcher):
             return True
         read_clock(&self.stats.counts)
         silent_us = self.stats.counts.now_us - self.received_us
-        return self.is_long_burst() and (silent_us < QUIET_S * 1e6 or self.has_unreceived_input())
+        cdef bint may_continue = silent_us < QUIET_S * 1e6 and not self.burst.is_transaction
+        return self.is_long_burst() and (may_continue or self.has_unreceived_input())
 
     cdef bint has_partial_command(self) noexcept:
         return not self.eof and (self.reader.end > self.reader.start or self.reader.expected_count > 0)

@@ -115,6 +115,21 @@ def test_a_shutdown_answers_a_pipeline_that_is_still_being_sent(serve, pool, mon
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize(("count", "is_closed"), [(1, True), (2, False)])
+def test_a_shutdown_closes_a_connection_after_a_single_transaction(serve, monkeypatch, count, is_closed):
+    """A Celery worker reconnects after that, but exits if its next command fails."""
+    monkeypatch.setattr(redis_connection, "QUIET_S", PATIENCE_S, raising=False)
+    served, replies = serve(), b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n" * count
+    with socket.create_connection(("127.0.0.1", served.port), PATIENCE_S) as client:
+        client.sendall(b"MULTI\r\nSET job %b\r\nEXEC\r\n" % (b"x" * 1000) * count)
+        assert receive(client, len(replies)) == replies
+        (connection,) = served.server.connections
+        served.node.call(served.server.stop_reading)
+        assert connection.finished == is_closed
+        served.node.call(connection.abort)
+
+
+@pytest.mark.integration
 def test_a_shutdown_does_not_make_redis_py_resend_a_pipeline(serve, pool, monkeypatch):
     monkeypatch.setattr(redis_connection, "QUIET_S", 1.0, raising=False)
 
