@@ -120,7 +120,7 @@ class Link:
                 raise ConnectionError(reply[1:])
             case _:
                 raise self._primary.refusal("PSYNC", reply[1:])
-        self._receive_stream(stream)
+        self._receive_stream(stream, is_after_snapshot=received is None)
 
     def _receive_snapshot(self, stream: _Socket) -> None:
         self._snapshot.truncate(self._snapshot.seek(0))
@@ -128,7 +128,7 @@ class Link:
             _store(self._snapshot.write, data)
             self._progress.snapshot_bytes = self._snapshot.tell()
 
-    def _receive_stream(self, stream: _Socket) -> None:
+    def _receive_stream(self, stream: _Socket, *, is_after_snapshot: bool) -> None:
         acknowledged, checked_s = -1, time.monotonic()
         while True:
             if is_due := time.monotonic() > checked_s + ACK_INTERVAL_S:
@@ -141,7 +141,9 @@ class Link:
             if self._spool.is_full:
                 if self._closed.wait(POLL_S):
                     return
-            elif data := stream.poll():
+            # A keep-alive newline can follow the snapshot, and Redis does not count it in its offsets.
+            elif data := stream.poll().lstrip(b"\n" if is_after_snapshot else b""):
+                is_after_snapshot = False
                 _store(self._spool.write, data)
                 assert self._received is not None
                 self._received = Position(self._received.replication_id, self._received.offset + len(data))
