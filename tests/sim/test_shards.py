@@ -83,7 +83,7 @@ async def skip_sweep(self, slots):
 
 
 def take_back_unasked(self, record, request):
-    return changes.taken_back(record)
+    return changes.roll_back_release(record)
 
 
 BUGS = {

@@ -104,10 +104,10 @@ def describe_others(service: NodeService) -> list[Shard]:
     """Return the other shards. An unreachable one keeps its nodes, or clients would not connect to any shard."""
     topology, found = service.shards.topology, []
     for shard in topology.others:
-        heard, nodes = topology.remotes[shard.name].description, dict[HostPort, ShardNode]()
+        polled, nodes = topology.remotes[shard.name].description, dict[HostPort, ShardNode]()
         for member in shard.nodes:
             if (address := parse_host_port(member.redis)) and (peer := parse_host_port(member.raft)):
-                is_online = heard is None or member.node_id not in heard.offline
+                is_online = polled is None or member.node_id not in polled.offline
                 node_id = cluster_id(shard.name, member.node_id)
                 nodes.setdefault(address, ShardNode(node_id, address, peer.port, 0, is_online))
         if nodes:

@@ -43,7 +43,7 @@ from fastkv.wire.shards import ACTIVE, STANDBY, Ask, Description
 Request = Mapping[str, Any]
 
 
-def taken_back(record: ShardRecord) -> ShardRecord:
+def roll_back_release(record: ShardRecord) -> ShardRecord:
     """Return the record of a source that has its released slots again."""
     own = replace(record.own, slots=record.own.slots | record.released, epoch=record.own.epoch + 1)
     return replace(record, own=own, others=tuple(resolve(record.others, own.slots)), split=None)
@@ -158,4 +158,4 @@ class Changes:
             return replace(record, split=None)
         if request.get("force") is not True:
             raise self._refusal("has released its slots, so its standby must cancel the split")
-        return taken_back(record)
+        return roll_back_release(record)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import FastKVError
 from fastkv.kv.auth import AuthDocument
-from fastkv.service.shards.changes import taken_back
+from fastkv.service.shards.changes import roll_back_release
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.standby import Standby
@@ -82,8 +82,8 @@ class Duties:
         assert record.split is not None
         for found in [remote.description for remote in self._topology.remotes.values()]:
             if found is not None and found.role == ACTIVE and record.split.standby in found.disks:
-                ended = replace(record, split=None, sweeping=True) if found.cluster.slots else taken_back(record)
-                await self._local.replace(slots, ended)
+                ended = replace(record, split=None, sweeping=True)
+                await self._local.replace(slots, ended if found.cluster.slots else roll_back_release(record))
                 return True
         return False
 

@@ -40,7 +40,7 @@ class RemoteShard:
     def __init__(self, link: Link, deployment: str, on_news: Callable[[], None]) -> None:
         self.link, self._deployment, self._on_news = link, deployment, on_news
         self.description: Description | None = None
-        self._body, self._failure, self._heard_at = b"", "", time.monotonic()
+        self._body, self._failure, self._responded_at = b"", "", time.monotonic()
         self._messages: deque[bytes] = deque()
         self._has_messages = asyncio.Event()
         self.queued_bytes = 0
@@ -48,7 +48,7 @@ class RemoteShard:
     @property
     def problem(self) -> str:
         """Why the shard counts as unreachable; empty if it does not."""
-        return self._failure if time.monotonic() - self._heard_at > UNREACHABLE_AFTER_S else ""
+        return self._failure if time.monotonic() - self._responded_at > UNREACHABLE_AFTER_S else ""
 
     @property
     def is_responding(self) -> bool:
@@ -67,7 +67,7 @@ class RemoteShard:
             was_responding = self.is_responding
             try:
                 self._accept(await self.link.request(Ask.DESCRIPTION))
-                self._failure, self._heard_at = "", time.monotonic()
+                self._failure, self._responded_at = "", time.monotonic()
             except (FastKVError, ValueError) as error:
                 self._failure = str(error)
                 self.link.close()

@@ -32,9 +32,9 @@ class Topology:
             self.stop()
             return
         record = slots.record
-        heard = [each.description for each in self.remotes.values() if each.description is not None]
-        claims = [each.cluster for each in heard if each.role == ACTIVE]
-        claims += [*record.others, record.own, *(shard for each in heard for shard in each.shards)]
+        polled = [each.description for each in self.remotes.values() if each.description is not None]
+        claims = [each.cluster for each in polled if each.role == ACTIVE]
+        claims += [*record.others, record.own, *(shard for each in polled for shard in each.shards)]
         taken = 0 if slots.is_standby else record.own.slots
         self.others = resolve([each for each in claims if each.name != self._local.name], taken)[: 2 * MAX_SHARDS]
         for name in self.remotes.keys() - {each.name for each in self.others}:
