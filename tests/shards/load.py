@@ -113,11 +113,11 @@ class Load:
         fill_hot_set(self._deployment, self._members)
         workers = dict.fromkeys(INCREMENTS, self._count)
         workers |= {"native": self._count_natively, "ttl": self._expire, "queue": self._pop, "bulk": self._saturate}
-        with ThreadPoolExecutor(4 * len(workers)) as self._pool:
+        with ThreadPoolExecutor(2 * len(workers)) as pool:
             try:
                 for name, worker in workers.items():
                     for key in LOW + name, HIGH + name:
-                        self._futures[key] = self._pool.submit(self._run, worker, key)
+                        self._futures[key] = pool.submit(self._run, worker, key)
                 self.wait_for_progress()
                 yield self
                 self.wait_for_progress()
@@ -167,9 +167,10 @@ class Load:
 
     def _pop(self, call, key):
         pushed, popped, job = set(), set(), 0
-        with Caller(self._source, self.errors) as push:
+        # The workers' pool accepts no task once it waits for them to stop.
+        with Caller(self._source, self.errors) as push, ThreadPoolExecutor(1) as popper:
             while job := job + 1:
-                earlier, blocked = set(pushed), self._pool.submit(call, redis.Redis.blpop, key, 1)
+                earlier, blocked = set(pushed), popper.submit(call, redis.Redis.blpop, key, 1)
                 time.sleep(0.05)
                 pushed |= set() if push(redis.Redis.rpush, key, job) is FAILED else {job}
                 if (reply := blocked.result()) is not FAILED:
