@@ -61,7 +61,7 @@ class ClientMemory:
         """The number of connections that were closed."""
 
     def check(self) -> None:
-        """Close connections and release freed memory if the memory is short. Call it often."""
+        """Release freed memory if the memory is short, and close connections if it still is. Call it often."""
         self._is_refill_due = True      # only now have the admitted replies been encoded, so that they can be measured
         began = time.monotonic()
         if began < self._next_check:
@@ -71,8 +71,9 @@ class ClientMemory:
         self._next_check = began + max(CHECK_S, left_bytes / FASTEST_BYTES_PER_S)
         if left_bytes < 0 and (began >= self._next_sweep or used_bytes >= self._sweep_at_bytes):
             evicted = self.evicted
-            self._sweep()
             malloc_tuning.release_freed_memory()
+            if self._used_bytes() > self._budget.pressure_bytes:
+                self._sweep()
             # A closed connection frees its buffers later, so the growth could not be measured from here.
             self._next_sweep = began + (0 if self.evicted > evicted else SWEEP_SHARE * (time.monotonic() - began))
             self._sweep_at_bytes = self._used_bytes() + self._budget.client_bytes // GROWTH_SHARE

@@ -56,3 +56,14 @@ def test_large_replies_wait_for_clients_that_read_and_displace_those_that_do_not
         state.unread = 100 * MIB
         assert [admits_a_second_later(read=1000) for _ in range(4)] == [False, False, False, True]
         assert memory.evicted == 1
+
+
+@pytest.mark.parametrize(("freed_mib", "evicted"), [(20, 0), (2, 1)])
+def test_freed_memory_is_released_before_a_client_is_disconnected(monkeypatch, freed_mib, evicted):
+    budget, client = MemoryBudget(256 * MIB), SimpleNamespace(get_extra_info=str, abort=lambda: None)
+    used = [budget.pressure_bytes + 10 * MIB]
+    monkeypatch.setattr(client_memory.malloc_tuning, "release_freed_memory", lambda: used.append(-freed_mib * MIB))
+    with closing(client_memory.ClientMemory(budget, lambda: [(100 * MIB, client)], 5)) as memory:
+        monkeypatch.setattr(memory, "_used_bytes", lambda: sum(used))
+        memory.check()
+        assert memory.evicted == evicted
