@@ -55,8 +55,8 @@ HEDGE_AFTER_S = 0.25
 """How long an urgent request waits for its response before it is also sent on a second connection."""
 # Statuses after which the client switches nodes, because another node may not have the problem.
 _FAILOVER_STATUSES = (RETRYABLE_STATUSES - {Status.OVERLOADED}) | {Status.OUTCOME_UNKNOWN}
-# Handshake errors that a retry would only repeat.
-_PERMANENT_ERRORS = (Unauthenticated, Unsupported, WrongCluster)
+# Handshake errors that every other node would repeat.
+_PERMANENT_ERRORS = (Unauthenticated, Unsupported)
 _LEADER_SEARCH_CAP_S = 5.0
 _PROBE_READ = encode_get(b"any")
 
@@ -79,7 +79,7 @@ class Cluster:
         self._leaderless = False  # whether the last node contacted knew of no leader
         self._dial_task: asyncio.Task[FastKVError | None] | None = None
         self._dial_backoff = Backoff(self._rng)
-        self._unreachable: Unavailable | None = None  # why the last attempt to reach any node failed
+        self._unreachable: FastKVError | None = None  # why the last attempt to reach any node failed
         self._leader_search: asyncio.Task[None] | None = None
         self._bypass: Cluster | None = None  # carries only urgent requests
         self._names: set[str] = set()  # of the clusters that it has reached: the endpoints may span shards
@@ -352,7 +352,6 @@ class Cluster:
 
     async def _connected(self, deadline: float) -> Connection:
         """Return the current connection, or a new one. All waiting requests share one connection attempt."""
-        failure: FastKVError | None = None
         while True:
             if self._closed:
                 raise ClientClosed
@@ -366,15 +365,14 @@ class Cluster:
             if self._closed or dial_task.cancelled():
                 raise ClientClosed
             if done:
-                failure = dial_task.result()
-                if isinstance(failure, _PERMANENT_ERRORS):
-                    raise failure
+                if (refusal := dial_task.result()) is not None:
+                    raise refusal
             elif left_s <= 0:
                 silent = self._dialer.pending_attempts
-                raise failure or self._unreachable or Unavailable(f"timed out connecting to the cluster: {silent}")
+                raise self._unreachable or Unavailable(f"timed out connecting to the cluster: {silent}")
 
     async def _dial(self) -> FastKVError | None:
-        """Try every known node once. If none accepts, back off and return the error."""
+        """Try every known node once. Return an error that a retry would repeat; after any other, back off."""
         candidates = self._candidates()
         try:
             self._adopt(self._owned(await self._dialer.first(candidates)))
@@ -383,11 +381,15 @@ class Cluster:
             for error in failed.errors:
                 if isinstance(error, _PERMANENT_ERRORS):
                     return error
+            # A stale address may lead to another cluster while our own nodes restart.
+            foreign = [error for error in failed.errors if isinstance(error, WrongCluster)]
+            if len(foreign) == len(candidates):
+                return foreign[0]
             reasons = zip(candidates, failed.errors, strict=True)
             tried = "; ".join(f"{node}: {error}" for node, error in reasons)
-            self._unreachable = Unavailable(f"no node could be reached: {tried}")
+            self._unreachable = foreign[0] if foreign else Unavailable(f"no node could be reached: {tried}")
             await asyncio.sleep(self._dial_backoff.next_s())
-            return self._unreachable
+            return None
         self._start_leader_search()
         return None
 

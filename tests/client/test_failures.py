@@ -262,6 +262,23 @@ async def test_one_node_that_refuses_us_does_not_hide_one_that_does_not(first: R
             assert await kv.put("k", "v")
 
 
+async def test_a_node_of_another_cluster_does_not_end_the_wait_for_our_own(first: Relay, second: Relay) -> None:
+    first.on[Opcode.HELLO] = refuse(Status.WRONG_CLUSTER, b"other")
+    second.on[Opcode.HELLO] = at_first(cut, cut)
+    async with AsyncClient([first.address, second.address], timeout=50) as kv:
+        assert await kv.put("k", "v") == second.base + 1
+
+
+async def test_the_wrong_cluster_is_reported_if_no_other_node_answers(
+    node: Relay, clock: Clock, backed_off: asyncio.Event
+) -> None:
+    node.on[Opcode.HELLO] = refuse(Status.WRONG_CLUSTER, b"other")
+    kv = AsyncClient([node.address, f"127.0.0.1:{free_ports(1)[0]}"])
+    with pytest.raises(fastkv.WrongCluster, match="other"):
+        await clock.run_out(kv.connect(), after=backed_off.wait())
+    await kv.close()
+
+
 async def test_a_node_that_accepts_and_never_replies_is_skipped(first: Relay, second: Relay, clock: Clock) -> None:
     second.on[Opcode.HELLO] = ignore
     kv = AsyncClient([second.address, first.address])
