@@ -102,6 +102,7 @@ def measure(
     profiles: Path | None = None,
     is_sharded: bool = False,
     is_low_enough: Callable[[str, str, int], bool] = lambda load, role, count: False,
+    rounds: int = ROUNDS,
 ) -> Iterator[tuple[str, dict[str, int]]]:
     """Yield each load's name, and its instructions per request by role. `is_low_enough` can end the rounds."""
     with temporary_servers("instructions", parent) as servers:
@@ -128,7 +129,7 @@ def measure(
                 with api(leader, timeout_s=START_S) as client:
                     _repeat(request, client, WARM_UP_REQUESTS)
                     lowest = dict.fromkeys(counted, sys.maxsize)
-                    for _ in range(ROUNDS):
+                    for _ in range(rounds):
                         totals = count(name, partial(_repeat, request, client, REQUESTS))
                         lowest = {role: min(lowest[role], totals[role] // REQUESTS) for role in counted}
                         if all(is_low_enough(name, role, lowest[role]) for role in counted):

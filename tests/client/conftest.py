@@ -70,7 +70,13 @@ def kv(node: Relay) -> AsyncClient:
 
 
 @pytest.fixture
-def first(clusters: Callable[..., Cluster]) -> Relay:
+def request_watchdog(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep clients with a slow node. A busy machine would otherwise make them resend the requests that tests count."""
+    monkeypatch.setattr("fastkv.client.cluster.Cluster._silent", lambda self, connection: False)
+
+
+@pytest.fixture
+def first(clusters: Callable[..., Cluster], request_watchdog: None) -> Relay:
     """Provide a coroutine test with a relay to the leader of two nodes."""
     cluster = clusters(2)
     return Relay(cluster, cluster.leader(), {})

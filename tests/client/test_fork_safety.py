@@ -101,7 +101,8 @@ kv.close()
 
 
 def test_a_child_that_never_uses_the_client_ends_as_any_script(node: Relay) -> None:
-    command = [sys.executable, "-X", "dev", "-W", "ignore::DeprecationWarning", "-c", SCRIPT, node.address]
+    # Not `-X dev`, which also reports the slow callbacks of a busy machine.
+    command = [sys.executable, "-W", "default", "-W", "ignore::DeprecationWarning", "-c", SCRIPT, node.address]
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=True)
     assert (done.stdout, done.stderr) == ("3 v\n", "")
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from fastkv._core.codes import Opcode, Status
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import parse_endpoints
@@ -26,6 +28,11 @@ from tests.client.relay import (
 )
 
 GET, PUT = encode_get(b"k"), b"\1\0\0\0k"
+
+
+@pytest.fixture
+def request_watchdog() -> None:
+    """Leave the watchdog on, unlike in other tests."""
 
 
 def client(*nodes: Relay, limit_s: float = 3600.0) -> Cluster:

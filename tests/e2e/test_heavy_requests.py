@@ -59,9 +59,10 @@ def same_term(cluster):
     term = leader.metric("raft_term")
     yield leader
     assert leader.put("after", "value")[0] in (200, 201)
-    assert {(node.get("after")[0], node.metric("raft_term")) for node in cluster} == {(200, term)}
+    states = {(node.get("after")[0], node.metric("raft_term")) for node in cluster}
     with redis_client(leader) as connection:
         connection.flushall()
+    assert states == {(200, term)}
 
 
 def receive_until(connection, wanted):

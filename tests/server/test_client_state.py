@@ -54,7 +54,8 @@ class Probed(Cluster):
     """One node whose heap can be measured. Its connections stay open until `held` is closed."""
 
     def __init__(self, directory: Path) -> None:
-        super().__init__(directory, 1)
+        # The first checkpoint allocates megabytes that belong to no connection.
+        super().__init__(directory, 1, settings={"storage": {"checkpoint_age_s": 3600}})
         (self.node,), (self.probe_port, self.etcd_port), self.held = self, free_ports(2), ExitStack()
 
     def heap_bytes(self, *, collects: bool) -> int:

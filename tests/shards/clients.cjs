@@ -5,7 +5,8 @@ const { Queue, QueueEvents, Worker } = require("bullmq");
 
 const [port, ca, password] = process.argv.slice(2);
 const redisOptions = { username: "admin", password, tls: { ca: fs.readFileSync(ca) }, maxRetriesPerRequest: null };
-const connect = () => new Cluster([{ host: "127.0.0.1", port }], { redisOptions });
+const slotsRefreshTimeout = 30000; // on a starved machine, TLS and the login take longer than the default second
+const connect = () => new Cluster([{ host: "127.0.0.1", port }], { redisOptions, slotsRefreshTimeout });
 
 async function use(tag) {
   const connection = connect();

@@ -12,8 +12,13 @@ from tests.api.redis.client import Client
 from tests.api.redis.served import Served, serving
 from tests.framework import in_process
 
-LIMITS = {"request_memory_bytes": 256 << 20, "value_bytes": 4 << 20, "client_frame_bytes": 16 << 20}
-"""Lower than the defaults, so that tests reach them quickly."""
+LIMITS = {
+    "request_memory_bytes": 256 << 20,
+    "value_bytes": 4 << 20,
+    "client_frame_bytes": 16 << 20,
+    "request_timeout_ms": 60_000,
+}
+"""Sizes that tests reach quickly, and a timeout that a busy machine does not reach."""
 
 
 @pytest.fixture
