@@ -318,6 +318,46 @@ paths:
         "409": {$ref: "#/components/responses/WrongType"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /tree:
+    get:
+      tags: [keys]
+      operationId: tree
+      summary: List the folders and keys below a prefix, or count its keys
+      parameters:
+        - $ref: "#/components/parameters/Db"
+        - {name: prefix, in: query, description: The folder, schema: {type: string}}
+        - {name: numbered, in: query, description: Only keys with a digit after the prefix, schema: {type: boolean}}
+        - {name: match, in: query, description: A Redis pattern for the whole key, schema: {type: string}}
+        - {name: type, in: query, schema: {enum: [string, list, hash, set, zset, stream]}}
+        - {name: start, in: query, description: The previous part's next, schema: {type: string}}
+        - name: limit
+          in: query
+          description: The number of entries, which may be exceeded by up to 19
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
+        - {name: count, in: query, description: Count the keys instead, schema: {type: boolean}}
+        - $ref: "#/components/parameters/Consistency"
+      responses:
+        "200":
+          description: One part, which may be empty. Pass next as start for the following one
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  entries:
+                    type: array
+                    items:
+                      oneOf:
+                        - {type: object, description: A key, required: [type, length, revision]}
+                        - {type: object, description: A folder with its prefix, required: [numbered, count, more]}
+                  count: {type: integer, minimum: 0}
+                  next: {type: string}
+                  next_base64: {$ref: "#/components/schemas/Base64"}
+                  shard: {type: string, description: Present if other shards have keys too}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "429": {$ref: "#/components/responses/Overloaded"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /elements/{key}:
     parameters:
       - $ref: "#/components/parameters/Key"
@@ -376,6 +416,11 @@ paths:
           in: query
           description: The maximum number of elements; approximate for a hash or a set
           schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
+        - name: start
+          in: query
+          description: The first index of a list or a sorted set, negative from the end; or the first ID of a stream
+          schema: {type: string}
+        - {name: reverse, in: query, description: List in descending order, schema: {type: boolean}}
         - {name: cursor, in: query, description: The cursor from the previous page, schema: {type: string}}
         - $ref: "#/components/parameters/Consistency"
       responses:
@@ -1707,6 +1752,7 @@ components:
         console_writes: {type: boolean}
         health: {$ref: "#/components/schemas/Health"}
         space: {$ref: "#/components/schemas/Quotas"}
+        problems: {type: array, items: {type: object, required: [text, remedy]}}
         shards:
           type: array
           description: Empty unless the cluster is sharded
@@ -1723,11 +1769,20 @@ components:
               term: {type: integer, minimum: 0}
               commit_index: {type: [integer, "null"], minimum: 0}
               applied_index: {type: [integer, "null"], minimum: 0}
-              lag: {type: [integer, "null"], minimum: 0}
-              load: {type: [object, "null"]}
+              lag:
+                type: [integer, "null"]
+                minimum: 0
+                description: Committed entries that it has not acknowledged; for the leader, not applied
+              load:
+                type: [object, "null"]
+                description: >-
+                  Counters from the start of its process to counted_at_ms. reads and writes have the timed requests in
+                  each latency bucket, read_count and write_count all requests, and failed the server-side errors
+              disk: {type: [object, "null"], required: [bytes, free_bytes]}
               round_trips_ms: {type: object, additionalProperties: {type: number}}
         leaderships:
           type: array
+          description: The last 100 leader changes that this node has seen; leader is null while there was none
           items:
             type: object
             required: [at_ms, leader, term]
@@ -1736,7 +1791,10 @@ components:
               leader: {type: [string, "null"]}
               term: {type: integer, minimum: 0}
               reason: {type: [string, "null"]}
-        bounds_ms: {type: array, items: {type: number}}
+        bounds_ms:
+          type: array
+          description: The upper bounds of the latency buckets; the last bucket is unbounded
+          items: {type: number}
         store_bytes: {type: integer, minimum: 0}
         disk_bytes: {type: integer, minimum: 0}
         disk_free_bytes: {type: integer, minimum: 0}

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any
 from fastkv._core.frontend.base_connection import BaseConnection
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv._core.redis.activity import SLOW_ARGUMENT_BYTES
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import HttpServer
-from fastkv.api.http.logged_target import logged_target
+from fastkv.api.http.logged_target import keys_of_target, logged_target
 from fastkv.api.http.request import Request
 from fastkv.api.memory_costs import CONNECTION_BYTES, TLS_BYTES
 from fastkv.api.redis.server import RedisServer
@@ -21,7 +22,7 @@ from fastkv.net.peer_address import format_address, network_of
 from fastkv.server.client_memory import Evictable
 from fastkv.server.idle_timeout import IdleTimeout
 from fastkv.service.diagnostics.fields import Json
-from fastkv.service.diagnostics.slow_log import SlowClient
+from fastkv.service.diagnostics.slow_log import SlowClient, logged_key
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import Caller
 from fastkv.service.request_metrics import op_of
@@ -99,21 +100,26 @@ class Clients:
     def _limiter_of(self, connection: BaseConnection) -> RateLimiter | None:
         return self._service.addresses.of(network_of(connection.get_extra_info))
 
-    def _on_slow_frame(self, connection: BinaryConnection, opcode: int, key: bytes, took_us: int) -> None:
-        self._slow_log.add("binary", _client_of(connection, connection.caller), _words(op_of(opcode), key), took_us)
+    def _on_slow_frame(self, connection: BinaryConnection, opcode: int, db: int, key: bytes, took_us: int) -> None:
+        self._log_slow_op("binary", connection, op_of(opcode), db, key, took_us)
 
     def _on_slow_request(self, request: Request, took_us: int) -> None:
         target = logged_target(request.path, request.query)
-        self._slow_log.add("http", _client_of(request.connection, request.caller), [request.method, target], took_us)
+        client = _client_of(request.connection, request.caller)
+        self._slow_log.add("http", client, [request.method, target], took_us, **keys_of_target(target, request.query))
 
     def _on_slow_call(self, call: Any, key: bytes, took_us: int) -> None:
         assert self._etcd is not None
         op = self._etcd.requests.ops[call.handler.number]
-        self._slow_log.add("etcd", _client_of(call, call.caller), _words(op, key), took_us)
+        self._log_slow_op("etcd", call, op, 0, key, took_us)
 
-
-def _words(op: str, key: bytes) -> list[bytes]:
-    return [op.encode(), key] if key else [op.encode()]
+    def _log_slow_op(self, api: str, connection: Any, op: str, db: int, key: bytes, took_us: int) -> None:
+        client = _client_of(connection, connection.caller)
+        if key:
+            keys = [logged_key(key, is_prefix=op == "scan" or len(key) >= SLOW_ARGUMENT_BYTES)]
+            self._slow_log.add(api, client, [op.encode(), key], took_us, db=db, keys=keys)
+        else:
+            self._slow_log.add(api, client, [op.encode()], took_us)
 
 
 def _client_of(connection: Any, caller: Caller | None) -> SlowClient:

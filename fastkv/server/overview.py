@@ -22,6 +22,7 @@ from fastkv.raft import LEADER
 from fastkv.server.metrics import NodeStats
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
 from fastkv.service.status_reports import ROLE_NAMES
+from fastkv.storage.interfaces import DiskUsage
 
 READ_OPS = frozenset({"get", "scan", *redis_server.READ_OPS, *etcd_metrics.READ_OPS})
 WRITE_OPS = frozenset(
@@ -46,8 +47,9 @@ class Overview:
         status: Callable[[], NodeStatus],
         apis: Iterable[Requests],
         round_trips_s: Callable[[], Mapping[str, float]],
+        disk_usage: Callable[[], DiskUsage],
     ) -> None:
-        self._status = status
+        self._status, self._disk_usage = status, disk_usage
         self._apis = tuple(apis)
         self._round_trips_s = round_trips_s
         self._leaderships: deque[dict[str, Any]] = deque(maxlen=LEADERSHIPS)
@@ -70,8 +72,10 @@ class Overview:
     # -- reports to peers --------------------------------------------------------------------------------------------
 
     def report(self, lags: Mapping[str, int]) -> dict[str, Any]:
-        """Return this node's report: load, round-trip times and, on the leader, each follower's lag."""
+        """Return this node's report: load, disk, round-trip times and, on the leader, each follower's lag."""
+        disk = self._disk_usage()
         reported: dict[str, Any] = {
+            "disk": {"bytes": disk.total_bytes, "free_bytes": disk.free_bytes},
             "load": self._load(),
             "round_trips_ms": {peer: round(1000 * took, 3) for peer, took in self._round_trips_s().items()},
             "leads_because": {str(term): reason for term, reason in self._began},
@@ -148,7 +152,7 @@ def _other(node: NodeStatus, node_id: str, now_ms: int) -> dict[str, Any]:
     """Describe another member from its last report."""
     status = node.peers.get(node_id)
     if status is None:
-        unknown = dict.fromkeys(("commit_index", "applied_index", "heard_ms", "counted_at_ms", "load"))
+        unknown = dict.fromkeys(("commit_index", "applied_index", "heard_ms", "counted_at_ms", "load", "disk"))
         return {"state": "Unknown", "term": 0, **unknown, "round_trips_ms": {}}
     heard_ms = node.status_age_ms[node_id]
     return {
@@ -175,8 +179,9 @@ def _lags(node: NodeStatus) -> Mapping[str, int]:
 
 def _parse_report(report: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a report that this version understands. The sender may run any version."""
-    load, round_trips = report.get("load"), report.get("round_trips_ms")
+    load, disk, round_trips = report.get("load"), report.get("disk"), report.get("round_trips_ms")
     return {
+        "disk": disk if isinstance(disk, dict) and disk.keys() >= {"bytes", "free_bytes"} else None,
         "load": load if isinstance(load, dict) and load.keys() >= {"reads", "writes", "failed"} else None,
         "round_trips_ms": round_trips if isinstance(round_trips, dict) else {},
     }

@@ -119,11 +119,12 @@ async def _serve(config: NodeConfig) -> int:
 
 
 def _traced(config: NodeConfig, links: PeerLinks) -> tuple[Tracing, Transport]:
-    """Set up tracing and a traced transport. Raise ConfigError if fastkv-raft[otel] is not installed."""
+    """Set up tracing and a traced transport. Raise ConfigError if OpenTelemetry is not installed."""
     try:
         from fastkv.server.tracing import TracedLinks, Tracing, otlp_provider
     except ImportError as error:
-        missing = f"tracing.enabled requires OpenTelemetry: pip install 'fastkv-raft[otel]' ({error})"
+        remedy = "run `pip install opentelemetry-sdk opentelemetry-exporter-otlp-proto-http`"
+        missing = f"tracing.enabled requires OpenTelemetry: {remedy} ({error})"
         raise ConfigError(missing) from None
     tracing = Tracing(otlp_provider(config.node_id, config.cluster.name))
     return tracing, TracedLinks(links, tracing)
@@ -245,7 +246,7 @@ class Runtime:
         if self.etcd is not None:
             apis.append(self.etcd.requests)
         self.metrics = NodeMetrics(self._stats, apis)
-        self.overview = Overview(self.node.status, apis, lambda: self.links.round_trips_s)
+        self.overview = Overview(self.node.status, apis, lambda: self.links.round_trips_s, lambda: self._disk.usage)
 
     # -- lifecycle ---------------------------------------------------------------------------------------------------
 

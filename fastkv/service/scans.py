@@ -10,15 +10,18 @@ from typing import Any
 from fastkv._core.codes import Consistency, FrameFlag, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.frontend.replies import status_message
+from fastkv._core.internal_key import internal_range
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.shards.slots import moved_message
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.views.range_view import RangeView
 from fastkv.config import NodeConfig
-from fastkv.errors import Compacted, CursorExpired, FutureRevision
+from fastkv.errors import Compacted, CursorExpired, FutureRevision, error_for
 from fastkv.kv.scanner import Page
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
+from fastkv.service.diagnostics.key_tree import KeySearch
+from fastkv.service.diagnostics.key_usage import measure_step
 from fastkv.service.encoded import Deliver, EncodedService, may_read
 from fastkv.service.principal import Caller
 from fastkv.service.results import Failure
@@ -154,6 +157,19 @@ class ScanService:
         else:       # only the last page may be empty
             asyncio.get_running_loop().call_soon(self._serve_scan, replace(request, cursor=page.cursor), db, deliver)
 
+    def search(self, db: int, end: bytes, pattern: bytes, key_type: int | None) -> KeySearch:
+        """Return a search of this node's current keys before `end`, for a read that `confirm_range` has allowed."""
+        table = self._node.machine.table
+        slots = table.slots
+        if slots is not None and slots.is_restored:
+            raise error_for(Status.NO_SLOTS, status_message(Status.NO_SLOTS).decode())
+        return KeySearch(
+            lambda start: measure_step(table, self.ranges, *internal_range(db, start, end)),
+            pattern,
+            key_type,
+            slots.serves if slots is not None and slots.is_partial else None,
+        )
+
     def confirm_range(
         self,
         caller: Caller,
@@ -163,8 +179,9 @@ class ScanService:
         *,
         stale: bool,
         historical: bool,
+        db: int = 0,
     ) -> None:
-        """Deliver None once the caller may read [start, end) of database 0. The errors are those of a read.
+        """Deliver None once the caller may read [start, end) of a database. The errors are those of a read.
 
         Unless `stale`, this node has then applied all previously acknowledged writes and, unless `historical`, the
         deletion of keys whose TTL had expired.
@@ -174,7 +191,7 @@ class ScanService:
         deadline = self._request_time() + self._config.limits.request_timeout_ms / 1000
 
         def confirmed() -> None:
-            if not may_read(caller, start, end, 0):     # permissions may have changed
+            if not may_read(caller, start, end, db):     # permissions may have changed
                 done(Failure(Status.PERMISSION_DENIED))
             elif (
                 historical or not leases.expiring_key_count or ingress.refuse_writes
@@ -186,7 +203,7 @@ class ScanService:
             else:
                 done(Failure(Status.TIMEOUT))
 
-        if not may_read(caller, start, end, 0):
+        if not may_read(caller, start, end, db):
             done(Failure(Status.PERMISSION_DENIED))
         elif stale and not ingress.refuse_reads:
             done(None)

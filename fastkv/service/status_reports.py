@@ -14,6 +14,7 @@ from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, pa
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.diagnostics.reports import Diagnostics
 from fastkv.service.maintenance import describe_quotas, quota_problems
+from fastkv.service.remedies import Remedy
 from fastkv.service.shards.service import ShardService
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
@@ -122,20 +123,29 @@ class StatusReports:
             "log_bytes": node.log_bytes,
             "engine": self._config.storage.engine,
             "refuses_writes": node.refuses_writes or bool(node.disk_problem or node.full_scopes),
-            "problems": [text for text in self._problems(node) if text],
+            "problems": [text for text, _ in self._problems(node)],
             "one_way_links": list(node.one_way_links),
             "snapshot": node.fetch_progress,
             **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),
         }
 
-    def _problems(self, node: NodeStatus) -> list[str]:
-        archive = self._sources.archive.problem if self._sources.archive is not None else ""
-        storage_problems = [node.disk_problem, node.fetch_problem, archive, node.store_away]
-        storage_problems += [*quota_problems(node), _inaccessible_databases(node)]
-        tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
-        peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
-        peer_problems += [*node.one_way_links.values(), node.readiness.problem, *self._shards.problems()]
-        return [node.alarm, *peer_problems, *storage_problems, *self._diagnostics.client_problems()]
+    def _problems(self, node: NodeStatus) -> list[tuple[str, Remedy]]:
+        found = {
+            Remedy.STATE: [node.alarm],
+            Remedy.MEMBERSHIP: [node.refusal, *node.identity_warnings],
+            Remedy.TLS: [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())],
+            Remedy.PEER: [*self._unreachable_peers(node), *node.one_way_links.values()],
+            Remedy.READINESS: [node.readiness.problem],
+            Remedy.SHARD: self._shards.problems(),
+            Remedy.DISK: [node.disk_problem],
+            Remedy.SNAPSHOT: [node.fetch_problem],
+            Remedy.ARCHIVE: [self._sources.archive.problem] if self._sources.archive is not None else [],
+            Remedy.POSTGRES: [node.store_away],
+            Remedy.QUOTA: quota_problems(node),
+            Remedy.DATABASES: [_inaccessible_databases(node)],
+            Remedy.CONNECTIONS: list(self._diagnostics.client_problems()),
+        }
+        return [(text, remedy) for remedy, texts in found.items() for text in texts if text]
 
     def tls_failures(self) -> list[str]:
         """Describe what is wrong with this node's certificate, and each link that TLS prevents."""
@@ -173,13 +183,14 @@ class StatusReports:
 
     def overview(self) -> dict[str, Any]:
         """Return the body of GET /cluster/overview; see `server.overview`."""
-        console = self._config.console
+        console, node = self._config.console, self._node.status()
         return {
             "cluster": self._config.cluster.name,
             "version": __version__,
             "console_writes": console.enabled and console.writes,
             "health": self.health(),
-            "space": describe_quotas(self._node.status()),
+            "space": describe_quotas(node),
+            "problems": [{"text": text, "remedy": remedy.value} for text, remedy in self._problems(node)],
             "shards": self._shards.summarize(),
             **self._sources.overview(),
         }

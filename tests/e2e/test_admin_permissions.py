@@ -67,7 +67,7 @@ REDIS_OPEN = {
     "cluster|nodes cluster|replicas cluster|shards cluster|slaves cluster|slots "
     "sentinel|ckquorum sentinel|myid cluster|count-failure-reports cluster|links cluster|myshardid",
 }
-HTTP_KEYS = {b"/kv", b"/lease", b"/watch", b"/txn"}
+HTTP_KEYS = {b"/kv", b"/tree", b"/lease", b"/watch", b"/txn"}
 HTTP_OPEN = {"root", "cluster_status", "cluster_leader", "cluster_nodes", "members", "health", "livez", "readyz"}
 """Clients use these to find the nodes."""
 HTTP_BODIES = {

@@ -72,6 +72,29 @@ def test_the_slow_log_and_the_list_of_clients_cover_every_api(cluster):
     assert "10000" in text(other, "config", "set", "slowlog-log-slower-than", "10ms")
 
 
+def test_the_slow_log_names_the_keys_and_their_database(cluster):
+    node, other = cluster.followers()
+    expected = [[{"key": key}] for key in ("binary", "a/b", "scripted", "in a transaction")] + [[{"prefix": "k" * 128}]]
+    expected += [{"key": "h" * 240}], [{"key": "before SELECT"}]
+    text(other, "config", "set", "logging.slow_log_us", "0")
+    with fastkv.connect(node.endpoint, db=3) as kv, redis.Redis(port=node.raft_port, db=3) as client:
+
+        def all_logged():
+            kv.get("binary")
+            node.request("GET", "/kv/a%2Fb?consistency=stale&db=3")
+            client.eval("return 1", 1, "scripted", *range(50))
+            client.pipeline().echo("no key").llen("in a transaction").execute()
+            client.llen("k" * 200)
+            node.request("GET", f"/kv/{'h' * 240}?consistency=stale&db=3")
+            client.pipeline().spublish("channel", "").llen("before SELECT").select(4).llen("after").execute()
+            client.select(3)
+            entries = other.request("GET", "/cluster/slowlog?limit=1000")[1]["entries"]
+            return all(keys in [entry["keys"] for entry in entries if entry.get("db") == 3] for keys in expected)
+
+        eventually(all_logged, within_s=30, what="the keys of each request")
+    text(other, "config", "set", "logging.slow_log_us", "10ms")
+
+
 def test_monitor_shows_the_clients_of_other_nodes(cluster):
     node, other = cluster.followers()
     with redis.Redis(port=other.raft_port, socket_timeout=60).monitor() as monitor, raw_redis(node) as call:

@@ -12,6 +12,7 @@ from fastkv.raft import FOLLOWER, LEADER
 from fastkv.server.metrics import NodeStats
 from fastkv.server.overview import FAULTS, LEADERSHIPS, Overview
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, RequestMetrics
+from fastkv.storage.interfaces import DiskUsage
 from tests.server.node_status import status
 
 BUCKETS = len(REQUEST_BOUNDS_S) + 1
@@ -38,7 +39,7 @@ class Node:
 
 
 def overview_of(node: Node, *faces: RequestMetrics) -> Overview:
-    return Overview(node.status, faces, lambda: {"node-2": 0.0012345})
+    return Overview(node.status, faces, lambda: {"node-2": 0.0012345}, lambda: DiskUsage(1000, 500, 0, 0, 100))
 
 
 def described(node: Node, overview: Overview) -> dict[str, Any]:

@@ -84,6 +84,7 @@ cdef class BinaryConnection(BaseConnection):
     cdef readonly bint silent       # too little has arrived to tell the protocol
     cdef SlowKey kept_key           # of one request in flight; none if it is empty
     cdef uint64_t kept_id
+    cdef uint16_t kept_db
 
     def __init__(
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
@@ -206,14 +207,14 @@ cdef class BinaryConnection(BaseConnection):
             key = peek_key(frame.body, frame.length, &nbytes)
         if key != NULL:
             keep_key(&self.kept_key, key, nbytes)
-            self.kept_id = frame.request_id
+            self.kept_id, self.kept_db = frame.request_id, frame.code
 
     cdef int log_slow(self, uint64_t request_id, uint8_t opcode, uint32_t took_us) except -1:
         cdef bint is_long_lived = opcode in (
             Opcode.WATCH, Opcode.BACKUP, Opcode.ADMIN, Opcode.SHARD, Opcode.HELLO, Opcode.GOODBYE)
         if not is_long_lived and self.stats.slow.admits(took_us, self.stats.counts.now_us):
             key = self.kept_key.data[:self.kept_key.nbytes] if request_id == self.kept_id else b""
-            self.stats.slow.on_slow(self, opcode, key, took_us)
+            self.stats.slow.on_slow(self, opcode, self.kept_db, key, took_us)
         return 0
 
     cdef int handle_frame_in_python(self, Frame* frame) except -1:

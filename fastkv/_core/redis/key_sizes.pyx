@@ -1,9 +1,10 @@
 """Measures keys without reading the pages of their collections."""
 
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.internal_key cimport Key, key_bytes, to_user
-from fastkv._core.record cimport record_type, record_value
+from fastkv._core.lease_field cimport TTL_FLAG
+from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
 from fastkv._core.redis.workspace cimport id_of
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.views.read_view cimport Merge, TableView
@@ -17,14 +18,16 @@ cdef enum:
 
 
 def measure_keys(Keyspace table not None, bytes start not None, bytes end not None, int limit, *, bint is_fetched):
-    """Return (key, KeyType, length, live bytes) for some of the first keys in a range of internal keys.
+    """Measure some of the first keys in a range of internal keys.
 
+    Returns (key, KeyType, length, live bytes, mod revision, lease ID, deadline) for each.
     Raises WouldBlock while an entry is being applied and, unless `is_fetched`, if the range is only on disk.
     """
     cdef bint blocking = table.blocking
     cdef int64_t nbytes, value_bytes = 0
     cdef list found = []
     cdef uint8_t key_type
+    cdef uint64_t lease
     cdef Key key, value
     cdef Merge keys
     table.blocking = is_fetched
@@ -39,7 +42,11 @@ def measure_keys(Keyspace table not None, bytes start not None, bytes end not No
             key, key_type = to_user(keys.key, len(keys.key)), record_type(keys.record.at)
             value = record_value(keys.record.at, keys.record.nbytes)
             nbytes = key.nbytes + keys.record.nbytes + table.usage.page_bytes(id_of(key_type, value))
-            found.append((key_bytes(key), key_type, tree_count(key_bytes(value)) if key_type else value.nbytes, nbytes))
+            length, lease = tree_count(key_bytes(value)) if key_type else value.nbytes, record_lease(keys.record.at)
+            found.append((
+                key_bytes(key), key_type, length, nbytes, record_mod_revision(keys.record.at),
+                0 if lease & TTL_FLAG else lease, lease ^ TTL_FLAG if lease & TTL_FLAG else 0,
+            ))
             value_bytes += value.nbytes
     finally:
         table.close_now(view)

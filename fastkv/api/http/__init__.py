@@ -6,8 +6,8 @@ A request passes through these modules:
 * `protocol` is one connection: it feeds bytes to the `parser` and writes responses in request order;
 * `request` is one request and its response;
 * `routes` maps paths and methods to handlers, and `auth` authenticates the client;
-* `kv`, `long_poll`, `scan` and `delete_range` handle `/kv`; `txn`, `leases`, `watch` and `console` handle their routes;
-  `members` handles membership, leadership and access changes; `cluster` handles the rest;
+* `kv`, `long_poll`, `scan` and `delete_range` handle `/kv`; `txn`, `leases`, `watch`, `tree` and `console` handle
+  their routes; `members` handles membership, leadership and access changes; `cluster` handles the rest;
 * `params` parses keys, query parameters and conditions, `body_parser` bodies, and `txn_json` transactions;
 * `records` converts a record to JSON, and `responses` builds headers, JSON bodies and errors.
 

@@ -1,8 +1,8 @@
 """Serves `/console`, a web page that shows the cluster and its keys.
 
-The files in `static/` are read once and served unchanged. The page uses only the public routes (`/cluster/overview`,
-`/kv`, `/elements`) of the node that serves it. The response headers enforce this: the browser loads nothing from other
-origins, runs only these scripts, never turns text into markup, and does not show the page in another site's frame.
+The files in `static/` are read once and served unchanged. The page uses only the public routes of the node that
+serves it. The response headers enforce this: the browser loads nothing from other origins, runs only these scripts,
+never turns text into markup, and does not show the page in another site's frame.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from fastkv._core.codes import Consistency, Status
 from fastkv._core.redis.collection import hashed
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.http.kv import key_not_found
-from fastkv.api.http.params import Params, invalid, key_from_path
+from fastkv.api.http.params import Params, excerpt, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
 from fastkv.service.command_request import CommandReply, CommandRequest
@@ -24,7 +24,7 @@ from fastkv.service.results import Failure
 from fastkv.wire.resp import parse_reply
 
 PREFIX = b"/elements/"
-PARAMS = ("cursor", "limit", "consistency", "db")
+PARAMS = ("cursor", "start", "reverse", "limit", "consistency", "db")
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
 PAGE_BYTES = 1 << 20
@@ -33,7 +33,10 @@ WHOLE_HASH_FIELDS = 128
 """A hash of up to this size may exceed `limit`, as a set does."""
 
 _LENGTH_COMMANDS = {"list": b"LLEN", "hash": b"HLEN", "set": b"SCARD", "zset": b"ZCARD", "stream": b"XLEN"}
-_CURSOR = re.compile(rb"(list|hash|set|zset):[0-9]{1,18}|stream:[0-9]{1,20}-[0-9]{1,20}")
+_CURSOR = re.compile(rb"(hash|set):[0-9]{1,18}|((list|zset):[0-9]{1,18}|stream:[0-9]{1,20}-[0-9]{1,20})(:reverse)?")
+_INDEX = re.compile(rb"-?[0-9]{1,18}")
+_STARTS = {"list": _INDEX, "zset": _INDEX, "stream": re.compile(rb"[0-9]{1,20}(-[0-9]{1,20})?")}
+"""The types that have an order, with the form of `start`."""
 _INVALID_CURSOR = "invalid cursor; pass the cursor of the previous page unchanged"
 
 
@@ -44,13 +47,21 @@ def list_elements(context: Context, request: Request) -> None:
     cursor = params.text("cursor")
     if cursor and not _CURSOR.fullmatch(cursor):
         invalid(_INVALID_CURSOR)
-    key_type, _, start = cursor.partition(b":")
+    start, reverse = params.text("start").strip(), params.boolean("reverse")
+    types = tuple(_LENGTH_COMMANDS)
+    if cursor:
+        key_type, start, *direction = cursor.split(b":")
+        types, reverse = (key_type.decode(),), bool(direction)
+    elif start or reverse:
+        types = tuple(name for name, form in _STARTS.items() if not start or form.fullmatch(start))
     _PageRead(
         context,
         key,
         db=params.db(context.limits.databases),
-        types=(key_type.decode(),) if cursor else tuple(_LENGTH_COMMANDS),
-        start=start or b"0",
+        types=types,
+        start=start,
+        reverse=reverse,
+        has_cursor=bool(cursor),
         limit=params.integer("limit", DEFAULT_LIMIT, low=1, high=MAX_LIMIT),
         stale=params.consistency() == Consistency.STALE_READ,
     ).submit(request)
@@ -65,6 +76,9 @@ class _PageRead:
     db: int
     types: tuple[str, ...]
     start: bytes
+    """Empty for the first element, or with `reverse` the last."""
+    reverse: bool
+    has_cursor: bool
     limit: int
     stale: bool
 
@@ -77,11 +91,19 @@ class _PageRead:
 
     def _range_command(self, key_type: str) -> list[bytes]:
         if key_type == "stream":    # the additional entry is the next page's first
-            return [b"XRANGE", self.key, self.start, b"+", b"COUNT", b"%d" % (self.limit + 1)]
+            name, first, last = (b"XREVRANGE", b"+", b"-") if self.reverse else (b"XRANGE", b"-", b"+")
+            return [name, self.key, self.start or first, last, b"COUNT", b"%d" % (self.limit + 1)]
         if key_type in ("hash", "set"):
-            return [b"HSCAN" if key_type == "hash" else b"SSCAN", self.key, self.start, b"COUNT", b"%d" % self.limit]
-        positions = [self.key, self.start, b"%d" % (int(self.start) + self.limit - 1)]
+            name = b"HSCAN" if key_type == "hash" else b"SSCAN"
+            return [name, self.key, self.start or b"0", b"COUNT", b"%d" % self.limit]
+        positions = [self.key, *(b"%d" % index for index in self._indexes())]
         return [b"LRANGE", *positions] if key_type == "list" else [b"ZRANGE", *positions, b"WITHSCORES"]
+
+    def _indexes(self) -> tuple[int, int]:
+        """Return the lowest and the highest index of the page. Both count from the same end."""
+        start = int(self.start or -self.reverse)
+        low, high = (start - self.limit + 1, start) if self.reverse else (start, start + self.limit - 1)
+        return (low, min(high, -1)) if start < 0 else (max(low, 0), high)
 
     def _done(self, request: Request, reply: CommandReply | Failure) -> None:
         if isinstance(reply, Failure):
@@ -101,17 +123,26 @@ class _PageRead:
         key_type = parse_reply(replies[0]).decode()
         if key_type == "none":
             raise key_not_found(self.key)
+        if key_type not in (*self.types, "string") and not self.has_cursor:
+            invalid(self._describe_start(key_type))
         if key_type not in self.types:
             advice = "read it with GET /kv/{key}" if key_type == "string" else "start again without the cursor"
             raise HttpError(409, "WRONG_TYPE", f"the key holds a {key_type}; {advice}")
         at = 1 + 2 * self.types.index(key_type)
         if replies[at + 1].startswith(b"-"):    # an ID that is out of range
-            invalid(_INVALID_CURSOR)
+            invalid(_INVALID_CURSOR if self.has_cursor else self._describe_start(key_type))
         length, found = parse_reply(replies[at]), parse_reply(replies[at + 1])
         elements, following = self._elements(key_type, length, found)
-        cursor = f"{key_type}:{following}" if following else None
+        cursor = f"{key_type}:{following}{':reverse' * self.reverse}" if following else None
         page = {"type": key_type, "length": length, "elements": elements, "cursor": cursor}
         return json_fields(key=self.key) | page
+
+    def _describe_start(self, key_type: str) -> str:
+        """Return why `start` or `reverse` is invalid for a type."""
+        if key_type not in _STARTS:
+            return f"a {key_type} has no order; omit 'start' and 'reverse'"
+        form = "an ID such as 1700000000000-0" if key_type == "stream" else "an index such as 100 or -1"
+        return f"'start' must be {form} for a {key_type}, not {excerpt(self.start)!r}"
 
     def _elements(self, key_type: str, length: int, found: list[Any]) -> tuple[list[dict[str, Any]], int | str]:
         """Return the elements in the reply of `_range_command`, and the start of the next page or 0."""
@@ -129,9 +160,11 @@ class _PageRead:
             items = [json_fields(value=value) for value in found]
         else:
             items = [{**json_fields(member=member), "score": _score(score)} for member, score in _pairs(found)]
-        start = int(self.start)
-        end = start + len(items)
-        return [{"position": at, **item} for at, item in enumerate(items, start)], end if end < length else 0
+        low = self._indexes()[0]
+        first = max(0, length + low) if low < 0 else low
+        items = [{"position": at, **item} for at, item in enumerate(items, first)]
+        following = min(first, length) - 1 if self.reverse else first + len(items)
+        return items[::-1] if self.reverse else items, str(following) if 0 <= following < length else 0
 
 
 def _shorten_scan(flat: list[bytes], cursor: int, limit: int) -> tuple[list[bytes], int]:

@@ -39,7 +39,7 @@ LARGE_TXN_BYTES = 16 << 10
 """A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
 SERIAL_OP = "etcd"
 """The operation of the etcd gateway's requests, which take several iterations to parse, and so run one at a time."""
-LONG_OPS = frozenset({"usage", "defrag"})
+LONG_OPS = frozenset({"usage", "tree", "defrag"})
 """The operations that are slow by design, which the slow log leaves out."""
 
 T = TypeVar("T")

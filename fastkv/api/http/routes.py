@@ -17,6 +17,7 @@ from fastkv.api.http import (
     leases,
     members,
     scan,
+    tree,
     txn,
     watch,
 )
@@ -56,6 +57,7 @@ PROMOTION = _route(POST=("member_promote", members.promote))
 ROUTES: dict[bytes, Route] = {
     b"/": _route(GET=("root", cluster.root)),
     b"/kv": _route(GET=("scan", scan.list_keys), DELETE=("delete_prefix", delete_range.delete_prefix)),
+    b"/tree": _route(GET=("tree", tree.list_tree)),
     b"/lease": _route(GET=("leases", leases.leases), POST=("lease", leases.grant)),
     b"/watch": _route(GET=("watch", watch.watch)),
     b"/txn": _route(POST=("txn", txn.transact)),

@@ -31,7 +31,8 @@ SEGMENT = re.compile(rb"[:/]*[^:/]+[:/]")
 BEFORE_ID = re.compile(rb".*?[-_.](?=[0-9a-f]{8}|[0-9])|[^0-9]+(?=[0-9]+$)", re.DOTALL)
 """For a name without a separator, such as `celery-task-meta-5b1c…`."""
 
-Measured = tuple[bytes, int, int, int]
+Measured = tuple[bytes, int, int, int, int, int, int]
+"""A result of `measure_keys`."""
 
 
 def group_of(key: bytes, prefix: bytes) -> bytes:
@@ -47,8 +48,8 @@ async def measure_part(
     groups: dict[bytes, list[int]] = {}
     biggest: list[Measured] = []
     deadline_s, rest = time.monotonic() + PART_S, {}
-    while keys := await _measure_step(table, ranges, *internal_range(db, start, end)):
-        for key, _, _, nbytes in keys:
+    while keys := await measure_step(table, ranges, *internal_range(db, start, end)):
+        for key, _, _, nbytes, _, _, _ in keys:
             totals = groups.setdefault(group_of(key, prefix), [0, 0])
             totals[0] += 1
             totals[1] += nbytes
@@ -61,13 +62,14 @@ async def measure_part(
         "prefixes": [{**as_field("prefix", name), "keys": count, "bytes": n} for name, (count, n) in groups.items()],
         "biggest": [
             {**as_field("key", key), "type": TYPE_NAMES[key_type], "length": length, "bytes": nbytes}
-            for key, key_type, length, nbytes in biggest
+            for key, key_type, length, nbytes, *_ in biggest
         ],
         **rest,
     }
 
 
-async def _measure_step(table: Keyspace, ranges: RangeReaders, start: bytes, end: bytes) -> list[Measured]:
+async def measure_step(table: Keyspace, ranges: RangeReaders, start: bytes, end: bytes) -> list[Measured]:
+    """Measure the first keys of a range of internal keys, without blocking on the disk."""
     statuses: asyncio.Queue[int] = asyncio.Queue()
     is_fetched = False
     while start < end:

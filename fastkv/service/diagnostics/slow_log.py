@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from fastkv._core.frontend.request_metrics import SlowFilter
-from fastkv.service.diagnostics.fields import Json
+from fastkv.service.diagnostics.fields import Json, as_field
 
 NEVER_US = (1 << 63) - 1
 
@@ -20,6 +20,11 @@ class SlowClient(NamedTuple):
     address: str = ""
     user: str = ""
     name: str = ""
+
+
+def logged_key(key: bytes, *, is_prefix: bool) -> Json:
+    """Return an item of an entry's `keys`. A key that was shortened counts as a prefix."""
+    return as_field("prefix" if is_prefix else "key", key)
 
 
 class SlowLog:

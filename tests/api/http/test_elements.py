@@ -96,3 +96,24 @@ def test_read_permission_is_required(node: Node, client: Any, monkeypatch: pytes
     assert error_of(node, "secret") == error_of(node, "secret-missing") == (403, "PERMISSION_DENIED")
     monkeypatch.setattr(node, "headers", {})
     assert error_of(node, "open")[0] == 401
+
+
+@pytest.mark.parametrize("kind", ["list", "zset", "stream"])
+@pytest.mark.parametrize("reverse", [False, True])
+def test_pages_start_anywhere_in_either_direction(node: Node, client: Any, kind: str, reverse: bool) -> None:
+    key = f"{kind}-{reverse}"
+    for at in range(7):
+        adds = {"list": ("RPUSH", key), "zset": ("ZADD", key, at), "stream": ("XADD", key, f"{at}-1", "f")}
+        client.execute_command(*adds[kind], at)
+    for start in ["", *range(0 if kind == "stream" else -12, 12)]:
+        found, query = [], f"start={start}&reverse={reverse}"
+        while query:
+            page = node.request("GET", f"/elements/{key}?limit=3&{query}")[1]
+            found, query = found + page["elements"], page["cursor"] and f"cursor={page['cursor']}"
+        first = 6 * reverse if start == "" else start + 7 * (start < 0)
+        expected = [at for at in sorted(range(7), reverse=reverse) if (at <= first if reverse else at >= first)]
+        assert [int(item.get("value") or item.get("member") or item["id"][0]) for item in found] == expected, start
+        assert kind == "stream" or [item["position"] for item in found] == expected
+    client.sadd("unordered", "a")
+    for path in f"{key}?start=x", f"{key}?start={'9' * 20}", "unordered?reverse":
+        assert error_of(node, path) == (400, "INVALID_PARAMETER")

@@ -61,7 +61,7 @@ def test_a_setting_also_has_valkey_s_name_and_its_own(conn, name):
 
 
 def test_latency_keeps_the_spikes_above_the_threshold(served, conn):
-    conn("config set latency-monitor-threshold 100000")
+    conn.replies("config set latency-monitor-threshold 100000", "latency reset")       # a busy machine has real spikes
     for event, seconds in (("command", 99), ("event-loop-stall", 250)):
         served.service.diagnostics.latency.add(event, seconds)
     ((name, at, *durations),) = conn("latency latest")

@@ -1,0 +1,151 @@
+"""Lists keys as a tree, one level at a time, for browsing.
+
+A folder is a range of keys. A level counts only the first keys of each folder and seeks past the rest, so its cost does
+not depend on the size of the database (docs/adr/0014).
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from fastkv._core.codes import Status
+from fastkv._core.log.command import prefix_end
+from fastkv._core.redis.glob import match_within
+from fastkv.errors import error_for
+from fastkv.service.diagnostics.key_usage import PART_S, SEGMENT, Measured
+from fastkv.service.slices import pause
+
+COUNTED_KEYS = 500
+"""A level stops counting a folder after this many keys."""
+MAX_SIMILAR_ENTRIES = 20
+"""More entries that start with a digit, or with the same word, become a folder, so that they do not hide the others."""
+MAX_MATCH_STEPS = 32_000
+WORD = re.compile(rb"[-_.:/]*[^-_.:/]+[-_.]")
+
+
+@dataclass(slots=True)
+class Entry:
+    """A key, or a folder with all keys that start with `prefix`."""
+
+    first: Measured
+    end: bytes
+    prefix: bytes = b""
+    is_numbered: bool = False
+    """Whether the folder has only the keys in which a digit follows the prefix."""
+    count: int = 1
+    has_more: bool = False
+    """Whether `count` is only a lower bound."""
+
+
+def range_of(prefix: bytes, *, is_numbered: bool) -> tuple[bytes, bytes]:
+    """Return the start and the end of a folder."""
+    return (prefix + b"0", prefix_end(prefix + b"9")) if is_numbered else (prefix, prefix_end(prefix))
+
+
+class Level:
+    """Builds about `limit` entries of a folder from its keys, which must be added in order."""
+
+    def __init__(self, prefix: bytes, limit: int, *, is_numbered: bool) -> None:
+        self._prefix, self._limit, self._is_numbered = prefix, limit, is_numbered
+        self._group: Entry | None = None
+        """The folder that replaces the entries from `_group_at` if they become too many."""
+        self._group_at = 0
+        self.entries: list[Entry] = []
+
+    @property
+    def skip_to(self) -> bytes:
+        """The keys before this one are not needed."""
+        return self.entries[-1].end if self.entries and self.entries[-1].has_more else b""
+
+    def add(self, found: Measured) -> bool:
+        """Add a key, or return False if it starts the next page."""
+        key = found[0]
+        if self.entries and key < (last := self.entries[-1]).end:
+            last.has_more = last.has_more or last.count >= COUNTED_KEYS
+            last.count += not last.has_more
+            return True
+        if self._group is None or key >= self._group.end:      # a page that ended within it would repeat keys
+            if len(self.entries) >= self._limit:
+                return False
+            self._group, self._group_at = self._group_of(found), len(self.entries)
+        self.entries.append(self._folder_of(found, SEGMENT) or Entry(found, key + b"\0"))
+        if self._group is not None and len(self.entries) - self._group_at > MAX_SIMILAR_ENTRIES:
+            self._fold(self._group)
+        return True
+
+    def interrupt(self, position: bytes) -> bytes:
+        """End the page although the keys from `position` were not examined. Return the start of the next page."""
+        if self._group is not None and position < self._group.end:
+            self._fold(self._group)
+        if self.entries and position < self.entries[-1].end:
+            self.entries[-1].has_more = True
+        return max(position, self.skip_to)
+
+    def _folder_of(self, found: Measured, name: re.Pattern[bytes]) -> Entry | None:
+        if (matched := name.match(found[0], len(self._prefix))) is None:
+            return None
+        prefix = found[0][: matched.end()]
+        return Entry(found, prefix_end(prefix), prefix)
+
+    def _group_of(self, found: Measured) -> Entry | None:
+        if not self._is_numbered and found[0][len(self._prefix) :][:1].isdigit():
+            return Entry(found, range_of(self._prefix, is_numbered=True)[1], self._prefix, is_numbered=True)
+        group, folder = self._folder_of(found, WORD), self._folder_of(found, SEGMENT)
+        return None if group and folder and len(folder.prefix) < len(group.prefix) else group
+
+    def _fold(self, group: Entry) -> None:
+        folded = self.entries[self._group_at :]
+        group.count, group.has_more = sum(each.count for each in folded), any(each.has_more for each in folded)
+        self.entries[self._group_at :], self._group = [group], None
+
+
+@dataclass(frozen=True)
+class KeySearch:
+    """The keys of a range that match a pattern and a type. A request ends after `part_s`, and can be continued."""
+
+    read: Callable[[bytes], Awaitable[list[Measured]]]
+    """Returns some keys from a position, and none at the end of the range."""
+    pattern: bytes = b""
+    key_type: int | None = None
+    is_served: Callable[[bytes], bool] | None = None
+    """Excludes the keys that a shard has given up, but not yet deleted."""
+    part_s: float = PART_S
+
+    async def fill(self, level: Level, position: bytes) -> bytes | None:
+        """Add the keys from `position` to a level. Return the start of the next page, if there may be one."""
+        deadline_s = time.monotonic() + self.part_s
+        while keys := await self.read(position):
+            for found in self._select(keys):
+                if not level.add(found):
+                    return found[0]
+            position = max(keys[-1][0] + b"\0", level.skip_to)
+            if time.monotonic() >= deadline_s:
+                return level.interrupt(position)
+            await pause()
+        return None
+
+    async def count(self, position: bytes) -> tuple[int, bytes | None]:
+        """Count some of the keys from `position`. Also return the start of the rest, if there may be one."""
+        count, deadline_s = 0, time.monotonic() + self.part_s
+        while keys := await self.read(position):
+            count, position = count + len(self._select(keys)), keys[-1][0] + b"\0"
+            if time.monotonic() >= deadline_s:
+                return count, position
+            await pause()
+        return count, None
+
+    def _select(self, keys: list[Measured]) -> list[Measured]:
+        if self.key_type is not None:
+            keys = [each for each in keys if each[1] == self.key_type]
+        if self.is_served is not None:
+            keys = [each for each in keys if self.is_served(each[0])]
+        return [each for each in keys if self._matches(each[0])] if self.pattern else keys
+
+    def _matches(self, key: bytes) -> bool:
+        if (outcome := match_within(self.pattern, key, MAX_MATCH_STEPS)) is None:
+            message = f"the pattern takes too long on a key of {len(key)} bytes; use a shorter pattern"
+            raise error_for(Status.INVALID_REQUEST, message)
+        return outcome
