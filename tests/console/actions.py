@@ -9,6 +9,7 @@ from tests.console.browser import Page
 from tests.framework.cluster import Node
 
 FITS = "document.documentElement.scrollWidth <= innerWidth"
+SETTLED = "document.querySelector('#list').ariaBusy === 'false'"
 
 
 def path_of(key: bytes) -> str:
@@ -27,33 +28,42 @@ def stored(node: Node, key: bytes) -> bytes | None:
     return answer if status == 200 else None
 
 
-def opened(page: Page, node: Node) -> None:
+def opened(page: Page, node: Node, route: str = "keys") -> None:
     """Open a node's console, and wait until it works."""
-    page.go(console_of(node))
+    page.go(f"{console_of(node)}#{route}")
     page.until_text("#live", "Live")
 
 
 def listed(page: Page, prefix: str, note: str) -> None:
-    """Wait until the keys with the prefix are listed, and only these. The previous search may have had the same."""
-    page.until(
-        "!document.querySelector('#more').disabled && "
-        f"document.querySelector('#listing-note').innerText.startsWith({json.dumps(note)}) && "
-        "[...document.querySelectorAll('#list .key')].every(e => e.textContent.startsWith("
-        f"{json.dumps(prefix)}))"
+    """Wait for the result of a search."""
+    page.until(f"(new URLSearchParams(location.hash.split('?')[1]).get('q') ?? '') === {json.dumps(prefix)}")
+    page.until(f"document.querySelector('#listing-note').innerText.startsWith({json.dumps(note)}) && {SETTLED}")
+
+
+def rows(page: Page) -> list[str]:
+    """Return the tree's rows, as indented names with their sizes."""
+    page.until(SETTLED)
+    found: list[str] = page.js(
+        "[...document.querySelectorAll('#list li')].map(e => '  '.repeat(e.ariaLevel - 1) + "
+        "(e.title ? `${e.firstChild.textContent} ${e.lastChild.textContent}` : e.textContent))"
     )
+    return found
+
+
+def row(shown: str) -> str:
+    """Return the selector of the key or folder with this full name."""
+    return f"#list li[title={json.dumps(shown, ensure_ascii=False)}]"
 
 
 def search(page: Page, prefix: str, note: str) -> None:
-    page.fill("#prefix", prefix)
+    page.fill("#pattern", prefix)
     page.press("Enter")
     listed(page, prefix, note)
 
 
 def choose(page: Page, shown: str) -> None:
     """Click the key that is shown as this."""
-    page.until(f"[...document.querySelectorAll('#list .key')].some(e => e.textContent === {shown!r})")
-    number = page.js(f"[...document.querySelectorAll('#list .key')].findIndex(e => e.textContent === {shown!r}) + 1")
-    page.click(f"#list li:nth-child({number}) button")
+    page.click(row(shown))
     page.until(f"document.querySelector('#value h3')?.textContent === {shown!r}")
 
 

@@ -47,7 +47,7 @@ FLAGS = (
 )
 KEYS = {
     "Enter": (13, "\r"), "Tab": (9, ""), "Escape": (27, ""), "ArrowUp": (38, ""), "ArrowDown": (40, ""),
-    "ArrowLeft": (37, ""), "ArrowRight": (39, ""), "/": (191, "/"),
+    "ArrowLeft": (37, ""), "ArrowRight": (39, ""), "End": (35, ""), "/": (191, "/"),
 }  # fmt: skip
 SHIFT = 8
 MIDDLE = """
@@ -135,7 +135,7 @@ class Browser:
         context = self.call("Target.createBrowserContext", within_s=START_WITHIN_S)["browserContextId"]
         target = self.call("Target.createTarget", url="about:blank", browserContextId=context)["targetId"]
         session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
-        return Page(self, session, target)
+        return Page(self, session, context)
 
     def close(self) -> None:
         """Close the browser and wait for it to exit."""
@@ -152,10 +152,10 @@ class Browser:
 class Page:
     """One page. Selectors are CSS, and methods that act on an element wait for it to appear."""
 
-    def __init__(self, browser: Browser, session: str, target: str) -> None:
+    def __init__(self, browser: Browser, session: str, context: str) -> None:
         self._browser = browser
         self._session = session
-        self._target = target
+        self._context = context
         for domain in ("Page", "Runtime", "Network", "Log"):
             self.call(f"{domain}.enable")
         self.resize(1280, 900)
@@ -164,10 +164,10 @@ class Page:
         return self._browser.call(method, self._session, **params)
 
     def close(self) -> None:
-        self._browser.call("Target.closeTarget", targetId=self._target)
+        self._browser.call("Target.disposeBrowserContext", browserContextId=self._context)
 
-    def go(self, url: str) -> None:
-        """Open a URL and wait until the page has loaded.
+    def go(self, url: str, *, final: str = "") -> None:
+        """Open a URL and wait until the page has loaded, and has changed its address to `final` if that is given.
 
         A new page may still be navigating to about:blank, which would replace the requested URL. So check the location,
         and navigate again if it is wrong.
@@ -175,9 +175,9 @@ class Page:
 
         def arrived() -> bool:
             try:
-                if self.js("location.href") != url:
+                if self.js("location.href") not in (url, final):
                     self.call("Page.navigate", url=url)
-                return bool(self.js(f"location.href === {json.dumps(url)} && document.readyState === 'complete'"))
+                return bool(self.js("[location.href, document.readyState]") == [final or url, "complete"])
             except CommandError:
                 return False
 
@@ -254,7 +254,8 @@ class Page:
 
     def fill(self, selector: str, text: str) -> None:
         """Replace the content of a field."""
-        eventually(lambda: self.on(selector, "(e.focus(), e.select(), true)"), within_s=WITHIN_S, what=selector)
+        focus = "(e.focus(), e.select(), e === document.activeElement)"
+        eventually(lambda: self.on(selector, focus), within_s=WITHIN_S, what=selector)
         if text:
             self.type(text)
         else:

@@ -21,23 +21,32 @@ def call(cluster, page):
 
 
 def test_the_reports(cluster, page, call, tmp_path):
+    def follow(key, expected):
+        page.js(f"[...document.querySelectorAll('#report a')].find((e) => e.textContent === '{key}').click()")
+        page.until_text("#value", expected)
+        assert page.text("#value h3") == key
+        page.js("history.back()")
+        page.until("document.querySelector('#report a').checkVisibility()")
+
     call("RPUSH", f"found:{MARKUP}:wait", *["job" * 1000] * 3000)
     call("MSET", *(word for number in range(700) for word in (f"found:user:{number}:name", "v")))
-    call("EVAL", "local began = os.clock() while os.clock() - began < 0.3 do end", 0, MARKUP)
-    opened(page, cluster.leader())
+    call("EVAL", "local began = os.clock() while os.clock() - began < 0.3 do end", 1, "found:user:7:name", MARKUP)
+    opened(page, cluster.leader(), "diagnosis")
     page.click("[data-report=usage]")
     page.until_text("#report", f"found:{MARKUP}:wait")
+    follow(f"found:{MARKUP}:wait", "3,000 elements")
     for prefix, count in (("found:", 701), ("found:user:", 700)):
-        page.js(f"[...document.querySelectorAll('#report .link')].find((e) => e.textContent === '{prefix}').click()")
+        page.js(f"[...document.querySelectorAll('#report a')].find((e) => e.textContent === '{prefix}').click()")
         page.until_text("#report-note", f"{count} keys below {prefix}")
         page.screenshot(tmp_path / f"usage-{count}.png")
 
     page.click("[data-report=hotkeys]")
     eventually(lambda: call("GET", "found:hot") or "found:hot" in page.text("#report"), within_s=60, what="a hot key")
+    follow("found:hot", "The key does not exist")
     for name, expected in (("clients", "mail-worker"), ("slowlog", MARKUP)):
         page.click(f"[data-report={name}]")
         page.until_text("#report", expected)
-    page.screenshot(tmp_path / "slowlog.png", whole=True)
+    follow("found:user:7:name", "1 B")
     page.resize(360, 740, phone=True)
     page.until(FITS)
 
@@ -82,7 +91,7 @@ def test_an_element_is_edited_unless_it_has_changed(cluster, page, call, tmp_pat
     finish("Save")
     assert call("HGETALL", "found:hash") == [b"\xff\\\r\n", b"new\0"]
     page.until_text("#value tbody", "new")
-    page.on("#value [data-role=add]", "e.click()")
+    page.on("#value [data-role=Add]", "e.click()")
     page.fill("#editor [name=field]", "added")
     finish("Save")
     page.until_text("#value .note", "2 elements")

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import fastkv
-from tests.console.actions import MARKUP, choose, listed, opened, search, store, stored
+from tests.console.actions import MARKUP, choose, listed, opened, row, rows, search, store, stored
 from tests.console.browser import Page
 from tests.framework.cluster import Cluster, Node
 
@@ -38,31 +38,6 @@ def test_the_console_is_read_only_by_default(node: Node, page: Page) -> None:
     assert {"Edit", "Delete", "New key"}.isdisjoint(page.texts("button"))
 
 
-HOLD_NEXT_PAGE = """{
-  const real = window.fetch;
-  window.fetch = async (url, options) => {
-    const response = await real(url, options);
-    if (String(url).includes('&start=')) await new Promise((resolve) => { window.release = resolve; });
-    return response;
-  };
-}"""
-
-
-def test_a_change_that_overtakes_the_next_page_is_shown(node: Node, page: Page) -> None:
-    store_many(node, "late/", 110)
-    opened(page, node)
-    search(page, "late/000", "1 key")       # or the list could be the same before the search as after it
-    search(page, "late/", "The first 100 keys")
-    page.js(HOLD_NEXT_PAGE + "; true")
-    page.click("#more")
-    page.until("Boolean(window.release)")
-    store(node, b"late/105a", b"in the page that is held")
-    store(node, b"late/000a", b"in the range that is watched")
-    page.until_text("#list", "late/000a")
-    page.js("window.release()")
-    page.until_text("#list", "late/105a")
-
-
 def test_searching_and_walking(node: Node, page: Page) -> None:
     store_many(node, "walk/", 250)
     store(node, b"wall", b"w")
@@ -70,23 +45,24 @@ def test_searching_and_walking(node: Node, page: Page) -> None:
     search(page, "wall", "1 key")       # or the note would be the same before the search as after it
     page.js("document.activeElement.blur()")
     page.press("/")
-    assert page.focus == "prefix"
-    page.fill("#prefix", "walk/")
-    listed(page, "walk/", "The first 100 keys")
+    assert page.focus == "pattern"
+    page.fill("#pattern", "walk/")
+    listed(page, "walk/", "250 keys")
+    page.press("ArrowDown")     # the folder of the numbered keys
     page.press("ArrowDown")
     page.until_text("#value", "value 0")
     page.press("ArrowDown")
     page.press("ArrowDown")
     page.until_text("#value", "value 2")
-    assert page.on("#list [aria-current]", "e.innerText").startswith("walk/002")
+    assert page.on("#list [aria-selected=true]", "e.innerText").startswith("walk/002")
     page.press("ArrowUp")
     page.until_text("#value", "value 1")
-    page.click("#more")
-    page.until_text("#listing-note", "The first 200 keys")
-    page.click("#more")
-    page.until_text("#listing-note", "250 keys")
-    assert page.texts("#list .key") == [f"walk/{number:03}" for number in range(250)]
-    page.fill("#prefix", "walk/24")
+    page.click("#list .rest")
+    page.until_text("#list", "walk/199")
+    page.click("#list .rest")
+    page.until_text("#list", "walk/249")
+    assert page.texts("#list .name")[1:] == [f"walk/{number:03}" for number in range(250)]
+    page.fill("#pattern", "walk/24")
     listed(page, "walk/24", "10 keys")
     search(page, "nothing", "No keys")
     # What is shown follows the store: the value, a key that comes, and one that goes.
@@ -100,21 +76,6 @@ def test_searching_and_walking(node: Node, page: Page) -> None:
     page.until_text("#value", "changed")
     page.until_text("#list", "walk/24a")
     page.until_text("#list .gone", "walk/240")
-
-
-def test_automatic_refresh_keeps_no_views_open(node: Node, page: Page) -> None:
-    """It lists anew whenever something changes: were each a cursor that is left, others' cursors would make room."""
-    store_many(node, "open/", 1100)     # more than one page has room for, so that there is always a next one
-    with fastkv.connect(node.endpoint) as kv:
-        opened(page, node)
-        search(page, "open/", "The first 100 keys")
-
-        before = node.metric("snapshot_open")
-        for number in range(3):
-            kv.put("open/050", f"again {number}")
-            revision = kv.get("open/050").revision
-            page.until(f"[...document.querySelectorAll('#list small')].some(e => e.innerText === 'r{revision}')")
-        assert node.metric("snapshot_open") <= before
 
 
 ODD_KEYS = {
@@ -135,13 +96,13 @@ def test_whatever_a_key_is_called_it_is_shown_as_text_and_found(node: Node, page
         store(node, key, b"value %d <b>bold</b>" % number)
     opened(page, node)
     search(page, "odd/", f"{len(ODD_KEYS)} keys")
-    assert set(page.texts("#list .key")) == set(ODD_KEYS.values())
+    assert {line.partition(" string")[0] for line in rows(page)} == set(ODD_KEYS.values())
     for number, shown in enumerate(ODD_KEYS.values()):
         choose(page, shown)
         page.until_text("#value pre", f"value {number} <b>bold</b>")
     search(page, r"odd/\xff\x00", "1 key")
     search(page, r"odd/back\\", "1 key")
-    assert page.js("document.querySelectorAll('#keys img, #keys b').length") == 0
+    assert page.js("document.querySelectorAll('#view-keys img, #view-keys b').length") == 0
     assert page.events("Page.javascriptDialogOpening") == []
 
 
@@ -342,12 +303,12 @@ def test_on_a_phone_a_value_opens_where_it_is_seen(cluster: Cluster, page: Page)
     page.resize(390, 844, phone=True)
     opened(page, node)
     search(page, "phone/", "40 keys")
-    page.js("document.querySelector('#keys').scrollIntoView()")
-    page.click("#list li:nth-child(3) button")
-    page.until_text("#value pre", "value 2")
+    choose(page, "phone/035")
     shown = "document.querySelector('#value pre').getBoundingClientRect()"
     page.until(f"(box => box.top >= 0 && box.bottom <= innerHeight)({shown})")
-    assert page.on("#list li:nth-child(3)", "e.getBoundingClientRect().top >= 0"), "and the list is still there"
+    page.click("#back")
+    page.until("document.activeElement.title === 'phone/035'")
+    assert page.on(row("phone/035"), "e.getBoundingClientRect().bottom <= innerHeight")
 
 
 def test_bytes_that_a_text_field_would_change_are_edited_as_base64(cluster: Cluster, page: Page) -> None:

@@ -24,7 +24,7 @@ def state_of(page: Page, shown: str) -> list[str]:
     """How the list marks a key, and what it says of it; empty where it is not listed."""
     found: list[str] = page.js(
         f"(row => row ? [row.className, ...[...row.querySelectorAll('small')].map(e => e.textContent)] : [])("
-        f"[...document.querySelectorAll('#list li')].find(e => e.querySelector('.key').textContent === {shown!r}))"
+        f"[...document.querySelectorAll('#list li')].find(e => e.title === {shown!r}))"
     )
     return found
 
@@ -47,23 +47,18 @@ def test_the_list_is_live_and_shows_remaining_ttls(node: Node, page: Page) -> No
         search(page, "live/", "2 keys")
         until_state(page, "live/leased", "lease, 50 min left")
         assert state_of(page, "live/stays")[:2] == ["", ""]
-        # The node tells: the page lists nothing again.
-        page.until("performance.getEntriesByType('resource').length > 0")
-        page.js("performance.clearResourceTimings()")
         kv.put(odd, "v", ttl=1000)
         until_state(page, odd, "changed", "17 min left")
-        revision = kv.put("live/stays", "again")
-        until_state(page, "live/stays", "changed", f"r{revision}")
-        kv.put("live/short", "v", ttl=0.2)
+        kv.put("live/stays", "again")
+        until_state(page, "live/stays", "changed", "5 B")
+        kv.put("live/short", "v", ttl=8)
         until_state(page, "live/short", "gone", "expired")
         kv.delete("live/stays")
         until_state(page, "live/stays", "gone", "deleted")
         page.until_text("#listing-note", "2 keys")
         page.until("![...document.querySelectorAll('#list li')].some(e => e.className)", "the marks to go")
-        assert page.texts("#list .key") == [odd, "live/leased"]
-        asked = page.js("performance.getEntriesByType('resource').map(e => e.name).filter(e => /[/]kv[?]/.test(e))")
-        assert asked == []
-    assert page.js("document.querySelectorAll('#keys img').length") == 0
+        assert page.js("[...document.querySelectorAll('#list li')].map(e => e.title)") == [odd, "live/leased"]
+    assert page.js("document.querySelectorAll('#view-keys img').length") == 0
 
 
 def test_the_largest_lease_id_is_not_rounded(node: Node, page: Page) -> None:

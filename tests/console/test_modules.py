@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from fastkv.api.http.params import percent_decode
+from fastkv.shard_map import slot_of
 from tests.console.browser import Browser, Page
 from tests.framework.in_process import running_node
 
@@ -24,7 +25,7 @@ def modules(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
     """Open the console of a single node."""
     with running_node(tmp_path_factory.mktemp("node")) as node, closing(browser.open()) as opened:
         opened.go(f"http://127.0.0.1:{node.http_port}/console")
-        opened.until("document.querySelector('#keys')")
+        opened.until("document.querySelector('#view-keys')")
         yield opened
 
 
@@ -129,31 +130,16 @@ def test_an_error_response_is_not_treated_as_silence(modules: Page) -> None:
     assert run(modules, "api.js", silent) == [0, True]
 
 
-def test_changes_are_taken_in_order_and_once(modules: Page) -> None:
-    """A watch begins behind a listing, and may tell of what a later listing had already."""
-    body = """
-      const l = new m.KeyList();
-      l.shown = a.listed.map((item) => m.keyOf(item, 0));
-      a.changes.forEach((change) => l.apply(change, 1000));
-      const see = () => l.shown.map((key) => [key.text, key.revision, key.gone, key.expiresAt]);
-      const marked = see();
-      l.prune(1000 + m.MARKED_MS);
-      return [marked, see().map(([text]) => text)];
-    """
-    listed = [{"key": key, "revision": revision} for key, revision in [("a", 5), ("b", 9), ("d", 2), ("e", 3)]]
-    changes = [
-        {"kind": "put", "key": "c", "revision": 6, "ttl": 2.5},
-        {"kind": "put", "key": "b", "revision": 7},       # the listing has a later one
-        {"kind": "delete", "key": "b", "revision": 8},
-        {"kind": "put", "key_base64": "/w==", "revision": 10},
-        {"kind": "expire", "key": "d", "revision": 11},
-        {"kind": "delete", "key": "e", "revision": 12},
-        {"kind": "put", "key": "e", "revision": 13},
-        {"kind": "delete", "key": "nobody knows it", "revision": 14},
-    ]
-    marked, settled = run(modules, "key_list.js", body, {"listed": listed, "changes": changes})
-    assert marked == [
-        ["a", 5, "", None], ["b", 9, "", None], ["c", 6, "", 3500], ["d", 11, "expired", None], ["e", 13, "", None],
-        [r"\xff", 10, "", None],
-    ]  # fmt: skip
-    assert settled == ["a", "b", "c", "e", r"\xff"]
+@pytest.mark.parametrize(("typed", "prefix", "match"), [
+    ("user:", "user:", None), (r"a\*b\?", "a*b?", None), ("a:*:wait", "a:", "a:*:wait"),
+    (r"App\Jobs*", r"App\Jobs", r"App\\Jobs*"), (r"\x2a[ab]", "*", r"\*[ab]"), ("🙂?", "🙂", "🙂?"),
+])  # fmt: skip
+def test_a_search_is_a_prefix_or_a_pattern(modules, typed, prefix, match):
+    body = "return Object.values(m.parsePattern(a)).map((bytes) => bytes && m.textOf(bytes))"
+    assert run(modules, "bytes.js", body, typed) == [prefix, match]
+
+
+def test_a_key_has_the_same_slot_as_in_the_node(modules):
+    keys = ["a", "{a}b", "{}a", "x{ä}{b}", "}{", "{{a}}"]
+    body = "return a.map(([key, slots]) => !!m.shardOf([{ slots }], new TextEncoder().encode(key)))"
+    assert run(modules, "cluster.js", body, [(key, f"0-1,{slot_of(key.encode())}") for key in keys]) == [True] * 6

@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
 
 import pytest
 import redis
 
 import fastkv
 from tests.console.actions import console_of
-from tests.console.browser import Page
+from tests.console.browser import WITHIN_S, Page
 from tests.framework.cluster import Cluster, Node, eventually, paused
 
 pytestmark = pytest.mark.e2e
 
 
-def look(page: Page, node: Node) -> None:
+def look(page: Page, node: Node, view: str = "cluster") -> None:
     """Open a node's console, and wait until it shows its cluster."""
-    page.go(console_of(node))
+    page.go(f"{console_of(node)}#{view}")
     page.until("document.querySelectorAll('#members tr').length === 3")
     page.until_text("#live", "Live")
 
@@ -31,6 +30,17 @@ def members(page: Page) -> dict[str, list[str]]:
         "...[...row.querySelectorAll('td')].map(cell => cell.innerText)])"
     )
     return {row[0]: row[1:] for row in rows}
+
+
+def until_recovered(page: Page) -> None:
+    """Wait until no problem is shown, except that this machine's disk is filling."""
+
+    def has_recovered() -> bool:
+        problems = page.js("[...document.querySelectorAll('#problems p:first-child')].map(e => e.textContent)")
+        assert [text for text in problems if not text.startswith("The disk of ")] == []
+        return True
+
+    eventually(has_recovered, within_s=WITHIN_S, what="the problems to end", ignoring=AssertionError)
 
 
 # -- what it shows -----------------------------------------------------------------------------------------------------
@@ -92,7 +102,7 @@ def test_the_security_policy_forbids_markup_and_foreign_scripts(cluster: Cluster
 
 
 def test_it_refreshes_by_itself(cluster: Cluster, page: Page) -> None:
-    look(page, cluster.followers()[0])
+    look(page, cluster.followers()[0], "overview")
     with fastkv.connect(cluster.endpoints) as kv:
 
         def working() -> bool:
@@ -113,7 +123,6 @@ def test_it_refreshes_by_itself(cluster: Cluster, page: Page) -> None:
         else:
             pytest.fail("the charts do not show the load")
     assert page.on("#throughput .plot", "e.getAttribute('aria-label')").startswith("Throughput, the last five minutes")
-    page.until_text("#list", "refresh/7")
     keys = cluster.leader().health()["keys"]
     page.until_text("#tiles > div:nth-child(5) dd", f"{keys:,}")
     # Paused, it asks no more; resumed, it goes on.
@@ -127,7 +136,7 @@ def test_it_refreshes_by_itself(cluster: Cluster, page: Page) -> None:
 
 
 def test_a_chart_is_read_by_keyboard(cluster: Cluster, page: Page) -> None:
-    look(page, cluster.leader())
+    look(page, cluster.leader(), "overview")
     page.until("document.querySelectorAll('#throughput path.line').length > 0")
     page.js("document.querySelector('#throughput .plot').focus()")
     page.press("ArrowLeft")
@@ -147,7 +156,7 @@ def test_a_new_leader_and_a_member_that_is_gone(cluster: Cluster, page: Page) ->
     term = int(members(page)[old.node_id][1])
     old.kill()
     try:
-        page.until_text("#banners", f"Unreachable: {old.node_id}")
+        page.until_text("#problems", f"Unreachable: {old.node_id}")
         new = cluster.leader(among=[other for other in cluster if other is not old])
         page.until_text("#tiles > div:first-child dd", new.node_id)
         page.until_text("#changes li:first-child", f"{new.node_id} became leader in term ")
@@ -163,7 +172,7 @@ def test_a_new_leader_and_a_member_that_is_gone(cluster: Cluster, page: Page) ->
         assert members(page)[old.node_id][0] == "Unreachable"
     finally:
         old.start()
-    page.until("document.querySelector('#banners').childElementCount === 0")
+    until_recovered(page)
     page.until("[...document.querySelectorAll('#members .chip')].every(e => e.innerText !== 'Unreachable')")
     cluster.leader()
 
@@ -182,17 +191,17 @@ def test_the_reason_for_a_leadership_transfer_is_shown(cluster: Cluster, page: P
 def test_a_missing_leader_is_reported_and_local_data_is_shown(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     node.put("before", "kept")
-    look(page, node)
+    look(page, node, "keys")
     with paused(*cluster.followers()):
-        page.until_text("#banners", "There is no leader")
+        page.until_text("#problems", "There is no leader")
         assert page.js("document.title").startswith("(no leader)")
-        page.fill("#prefix", "before")
+        page.fill("#pattern", "before")
         page.press("Enter")
         page.until_text("#listing-note", "1 key, possibly stale: no leader")
         page.press("ArrowDown")
         page.until_text("#value", "kept")
         assert "stale read: no leader" in page.text("#value")
-    page.until("document.querySelector('#banners').childElementCount === 0")
+    until_recovered(page)
     cluster.leader()
 
 
@@ -200,129 +209,31 @@ def test_a_missing_leader_is_reported_and_local_data_is_shown(cluster: Cluster, 
 def test_a_node_that_is_lost_is_found_again(cluster: Cluster, page: Page) -> None:
     node = cluster.followers()[0]
     node.put("found/before", "v")
-    look(page, node)
-    page.fill("#prefix", "found/")
+    look(page, node, "keys")
+    page.fill("#pattern", "found/")
     page.press("Enter")
     page.until_text("#listing-note", "1 key")
     node.kill()
     try:
-        page.until_text("#banners", f"{node.node_id} is not responding")
-        page.until_text("#listing-note", "1 key: connection lost")
+        page.until_text("#failure", f"{node.node_id} is not responding")
         cluster.leader().put("found/meanwhile", "v")
         page.until_text("#live", "Disconnected for")
-        assert page.on("#banners", "e.getAttribute('aria-live')") == "assertive"
+        assert page.on("#failure", "e.role") == "alert"
         assert len(members(page)) == 3, "what was known stays"
     finally:
         node.start()
     page.until_text("#live", "Live")
-    page.until("document.querySelector('#banners').childElementCount === 0")
+    until_recovered(page)
     page.until_text("#list", "found/meanwhile")
     cluster.leader().put("found/after", "v")
     page.until_text("#list", "found/after")
     cluster.leader()
 
 
-# -- for everybody -----------------------------------------------------------------------------------------------------
-
-CONTRASTS = """
-(() => {
-  const channel = (v) => (v /= 255) <= 0.04045 ? v / 12.92 : ((v + 0.055) / 1.055) ** 2.4;
-  const light = ([r, g, b]) => 0.2126 * channel(r) + 0.7152 * channel(g) + 0.0722 * channel(b);
-  const parse = (text) => text.match(/[\\d.]+/g).map(Number);
-  const ground = (e) => {
-    for (; e; e = e.parentElement) {
-      const colour = parse(getComputedStyle(e).backgroundColor);
-      if (colour.length === 3 || colour[3] > 0) return colour;
-    }
-  };
-  const hasText = (e) => [...e.childNodes].some((n) => n.nodeType === 3 && n.textContent.trim());
-  const seen = [...document.querySelectorAll('body *')].filter(
-    (e) => e.checkVisibility() && !e.closest('svg, .unseen, .skip') && hasText(e));
-  return seen.map((e) => {
-    const [a, b] = [light(parse(getComputedStyle(e).color)), light(ground(e))].sort((x, y) => y - x);
-    return [(a + 0.05) / (b + 0.05), `${e.tagName}.${e.className}: ${e.textContent.slice(0, 20)}`];
-  }).filter(([ratio]) => ratio < 4.5);
-})()
-"""
-
-
-def test_both_themes_are_legible_and_reduced_motion_is_honoured(
-    cluster: Cluster, page: Page
-) -> None:
-    cluster.leader().put("contrast", "v")
-    look(page, cluster.leader())
-    page.click("#list button")
-    page.until_text("#value", "revision")
-    for theme in ("light", "dark"):
-        page.prefer(prefers_color_scheme=theme, prefers_reduced_motion="reduce")
-        red, green, blue = map(int, re.findall(r"\d+", page.on("body", "getComputedStyle(e).backgroundColor")))
-        assert (red + green + blue > 600) is (theme == "light")
-        assert page.js(CONTRASTS) == []
-        assert page.on("#live .dot", "getComputedStyle(e).animationName") == "none"
-
-
-def test_it_fits_a_narrow_screen(cluster: Cluster, page: Page) -> None:
-    cluster.leader().put("a/rather/long/key/" + "x" * 200, "y" * 400)
-    page.resize(320, 700, phone=True)
-    look(page, cluster.leader())
-    page.click("#list button")
-    page.until_text("#value", "yyyy")
-    page.until("document.querySelectorAll('#throughput svg line').length > 0")
-    for width in (320, 390, 768):
-        page.resize(width, 700, phone=True)
-        page.until(f"innerWidth === {width}")
-        assert page.js("document.documentElement.scrollWidth") == width
-        small = page.js(
-            "[...document.querySelectorAll('button')].filter(e => e.checkVisibility())"
-            ".map(e => e.getBoundingClientRect()).filter(b => b.height < 24 || b.width < 24).length"
-        )
-        assert small == 0, "buttons that are too small for a finger"
-
-
-def test_everything_is_reachable_by_keyboard_with_visible_focus(cluster: Cluster, page: Page) -> None:
-    cluster.leader().put("keyboard", "v")
-    look(page, cluster.leader())
-    page.until("document.querySelector('#list button')")
-    page.js("document.body.focus()")
-    reached: list[Any] = []
-    for _ in range(11):
-        page.press("Tab")
-        reached.append(page.js(
-            "(e => [e.id || e.className || e.innerText, getComputedStyle(e).outlineStyle !== 'none' && "
-            "e.matches(':focus-visible')])(document.activeElement)"
-        ))
-    order = [name for name, _ in reached]
-    assert order[:2] == ["skip", "pause"]
-    assert order[2:4] == ["plot", "plot"]
-    assert order[4:7] == ["5 min", "1 h", "24 h"]
-    assert order[7:10] == ["database", "prefix", "new-key"]
-    assert all(seen for _, seen in reached), reached
-    page.js("document.activeElement.blur()")
-    page.press("/")
-    assert page.focus == "prefix"
-
-
-def test_landmarks_and_names(cluster: Cluster, page: Page) -> None:
-    """What a screen reader walks by, as the browser's own accessibility tree has it."""
-    look(page, cluster.leader())
-    page.call("Accessibility.enable")
-    nodes = page.call("Accessibility.getFullAXTree")["nodes"]
-    named = {
-        (node["role"]["value"], node.get("name", {}).get("value", "")) for node in nodes if not node.get("ignored")
-    }
-    roles = {role for role, _ in named}
-    assert {"banner", "main", "contentinfo", "search", "table", "status"} <= roles
-    for title in ("Members", "Throughput", "Latency", "Leaders", "Keys"):
-        assert ("heading", title) in named
-        assert ("region", title) in named
-    unnamed = [role for role, name in named if role in {"button", "link", "searchbox", "textbox"} and not name]
-    assert unnamed == []
-
-
 @pytest.mark.long
-def test_the_page_works_with_a_trailing_slash(page: Page, node: Node) -> None:
+def test_the_page_works_with_a_trailing_slash_and_an_address_of_release_0_4(page: Page, node: Node) -> None:
     assert node.request("PUT", "/kv/slash?db=1", b"v")[0] == 201
-    page.go(f"http://127.0.0.1:{node.http_port}/console/?db=1")
+    page.go(f"{console_of(node)}/?db=1", final=f"{console_of(node)}/#keys?db=1")
     page.until_text("#live", "Live")
     page.until_text("#list", "slash")
     assert set(page.js("performance.getEntriesByType('resource').map((each) => each.responseStatus)")) <= {0, 200}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.console.actions import opened
+from tests.framework.cluster import eventually
 from tests.shards.deployment import Deployment
 
 pytestmark = pytest.mark.e2e
@@ -12,10 +14,18 @@ pytestmark = pytest.mark.e2e
 def test_the_table_of_shards(page, tmp_path):
     with Deployment(tmp_path) as deployment:
         (first,), (second,) = deployment.start(a=1, b=1)
-        page.go(f"{first.http_url}/console")
+        page.go(f"{first.http_url}/console#cluster")
         page.until_text("#shards", "8192")
         assert page.texts("#shards td") == ["serving", "node-1", "0-8191", "serving", "node-1", "8192-16383"]
         assert page.js("document.querySelector('#shards tr:last-child a').href") == f"{second.http_url}/console"
+        first.put("{b}here", "v"), second.put("{a}there", "on the second")
+        opened(page, first, "keys?key={a}there")
+        page.until_text("#listing-note", "1 key on shard a")
+        page.until_text("#value", "The key belongs to shard b.")
+        page.click("#value a")
+        eventually(lambda: page.events("Page.frameNavigated")[-1]["frame"]["url"].startswith(second.http_url))
+        page.until_text("#value", "on the second")
+        opened(page, first, "cluster")
         second.kill()
         page.until_text("#shards", "unreachable")
-        page.until_text("#banners", "b is unreachable")
+        page.until_text("#problems", "b is unreachable")

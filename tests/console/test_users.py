@@ -26,13 +26,13 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 def sign_in(page: Page, node: Node, user: str) -> None:
     page.call("Network.enable")
     page.call("Network.setExtraHTTPHeaders", headers=Login(user, PASSWORD).headers)
-    page.go(f"http://127.0.0.1:{node.http_port}/console")
+    page.go(f"{node.http_url}/console", final=f"{node.http_url}/console{'#keys' * (user != 'admin')}")
     page.until_text("#user", f"Signed in as {user}")
 
 
 def test_a_missing_permission_is_named(page: Page, secured: Node) -> None:
     sign_in(page, secured, "reader")
-    banner = page.until_text("#banners", "Cannot show the cluster")
+    banner = page.until_text("#failure", "Cannot show the cluster")
     assert "status" in banner
     assert "not responding" not in banner
     page.until_text("#live-text", "Permission denied")

@@ -14,8 +14,8 @@ from fastkv.api.http import console
 from tests.api.http.harness import HttpApi, MakeApi
 
 ROOT = Path(__file__).parents[3]
-LIMIT_BYTES = 120_000
-GZIPPED_LIMIT_BYTES = 44_000
+LIMIT_BYTES = 150_000
+GZIPPED_LIMIT_BYTES = 56_000
 
 
 # -- the files ---------------------------------------------------------------------------------------------------------

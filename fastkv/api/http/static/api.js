@@ -29,13 +29,15 @@ async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   let response;
   let body;
   try {
-    const init = { cache: 'no-store', credentials: 'same-origin', ...options, signal: AbortSignal.any(signals) };
+    const init = { cache: 'no-store', redirect: 'manual', ...options, signal: AbortSignal.any(signals) };
     response = await fetch(new URL(path, ROOT), init);
-    body = parse(await response.text());
+    if (response.status === 304) return { body: null };
+    body = response.type === 'opaqueredirect' ? null : parse(await response.text());
   } catch (error) {
     if (options.signal?.aborted) throw error;
     throw new ApiError('The node is not responding.');
   }
+  if (!body) throw new ApiError('The request was redirected; the key may belong to another shard.', 307, 'MOVED');
   if (!response.ok) throw new ApiError(body.error ?? response.statusText, response.status, body.code, body);
   return { body, etag: response.headers.get('etag') };
 }
@@ -56,70 +58,50 @@ async function readWithFallback(read) {
   }
 }
 
-/** Return the query parameters of a request to database `db`. */
-const queryIn = (db, params = {}) => new URLSearchParams({ ...params, ...(db ? { db } : {}) });
+/** Return a query string. Values may be bytes, and those that are empty, zero or false are omitted. */
+const queryOf = (params) => Object.entries(params).filter(([, value]) => value && value.length !== 0)
+  .map(([name, value]) => `${name}=${value instanceof Uint8Array ? percent(value) : encodeURIComponent(value)}`)
+  .join('&');
 
-function keyPath(db, key, params) {
-  const query = queryIn(db, params);
-  return `kv/${percent(key)}${query.size ? '?' : ''}${query}`;
-}
+const keyPath = (db, key, params) => `kv/${percent(key)}?${queryOf({ ...params, db })}`;
 
-/** Fetch a page of keys from `start` to `end` (bytes; null for no bound). */
-export function list({ db, prefix, start, end, limit, cursor, signal }) {
-  const query = queryIn(db, { keys_only: 'true', limit });
-  if (cursor) {
-    query.set('cursor', cursor);
-    return request(`kv?${query}`, { signal }).then((page) => ({ ...page, isStale: false }));
-  }
-  const range = bounds({ prefix, start, end });
-  return readWithFallback((consistency) => request(`kv?${query}&consistency=${consistency}${range}`, { signal }));
-}
-
-const bounds = (range) => Object.entries(range).filter(([, value]) => value?.length)
-  .map(([name, value]) => `&${name}=${percent(value)}`).join('');
-
-/**
- * Watch a key range for changes after a revision, until the returned EventSource is closed. The browser reconnects
- * automatically; `onClose` is called if the node rejects the watch. `onChange(change, upTo)` also receives the revision
- * up to which all changes have been delivered.
- */
-export function watch({ db, prefix, end }, after, { onChange, onClose, onConnection }) {
-  const path = `watch?${queryIn(db, { keys_only: 'true', from: after + 1 })}${bounds({ prefix, end })}`;
-  const source = new EventSource(new URL(path, ROOT));
-  // Not `open`, which also fires if the node is unavailable and ends the stream immediately.
-  source.addEventListener('progress', () => onConnection(true));
-  source.onmessage = (event) => onChange(parse(event.data), Number(event.lastEventId));
-  source.onerror = () => (source.readyState === EventSource.CLOSED ? onClose() : onConnection(false));
-  return source;
+/** Fetch a part of GET /tree. */
+export function tree(params, signal) {
+  return readWithFallback((consistency) => request(`tree?${queryOf({ ...params, consistency })}`, { signal }));
 }
 
 /** Fetch a lease and its remaining TTL. */
 export const lease = async (id) => (await request(`lease/${id}`)).body;
 
-/** Fetch a key's value, revision, version and ETag. Throws an ApiError with KEY_NOT_FOUND for a missing key. */
-export function get(db, key, signal) {
-  return readWithFallback((consistency) => request(keyPath(db, key, { consistency }), { signal }));
+/**
+ * Fetch a key's value, revision, version and ETag; the body is null if it still has `knownEtag`. Throws an ApiError
+ * with KEY_NOT_FOUND for a missing key.
+ */
+export function get(db, key, signal, knownEtag) {
+  const headers = knownEtag ? { 'If-None-Match': knownEtag } : {};
+  return readWithFallback((consistency) => request(keyPath(db, key, { consistency }), { signal, headers }));
 }
 
-/** Fetch a page of a collection's elements. `page` has the `cursor` and the `limit`. */
+/** Fetch a page of a collection's elements. `page` has the query parameters. */
 export function elements(db, key, page, signal) {
-  const path = (consistency) => `elements/${percent(key)}?${queryIn(db, { ...page, consistency })}`;
+  const path = (consistency) => `elements/${percent(key)}?${queryOf({ ...page, db, consistency })}`;
   return readWithFallback((consistency) => request(path(consistency), { signal }));
 }
 
 /** Fetch the consumer groups of a stream. */
 export const groups = async (db, key, signal) => (
-  await request(`groups/${percent(key)}?${queryIn(db)}`, { signal })).body;
+  await request(`groups/${percent(key)}?${queryOf({ db })}`, { signal })).body;
 
 /** Add, replace or remove an element. `edit` has the `type`, and `remove`, `add` or both. */
 export function editElement(db, key, edit) {
   const headers = { 'Content-Type': 'application/json' };
-  return request(`elements/${percent(key)}?${queryIn(db)}`, { method: 'POST', headers, body: JSON.stringify(edit) });
+  const body = JSON.stringify(edit);
+  return request(`elements/${percent(key)}?${queryOf({ db })}`, { method: 'POST', headers, body });
 }
 
 /** Fetch one part of the sizes of the keys in a range, with the `limit` biggest. */
-export async function usage({ db, limit, signal, ...range }) {
-  return (await request(`cluster/usage?${queryIn(db, { limit })}${bounds(range)}`, { signal })).body;
+export async function usage({ signal, ...params }) {
+  return (await request(`cluster/usage?${queryOf(params)}`, { signal })).body;
 }
 
 /** Fetch `hotkeys`, `slowlog` or `clients`. */

@@ -1,12 +1,14 @@
-// Entry point: polls the node every second and renders the result. Polling continues while the node is unreachable.
+// Entry point: shows the view in the address, and polls the node every second, even while it is unreachable.
 
 import { ApiError, overview, user } from './api.js';
-import { Chart } from './chart.js';
-import { showBanners, showLive, showMembers, showShards, showSpace, showTiles } from './cluster.js';
-import { Diagnosis } from './diagnosis.js';
-import { $, formatMs, formatShort, setText } from './dom.js';
+import { showMembers, showShards } from './cluster.js';
+import { DiagnosisView } from './diagnosis.js';
+import { $, setText } from './dom.js';
 import { History } from './history.js';
-import { KeyBrowser } from './keys.js';
+import { KeysView } from './keys.js';
+import { showOverview } from './overview.js';
+import { showFailure, showLive, showProblems } from './problems.js';
+import { currentRoute, hrefOf, onRoute } from './route.js';
 import { Timeline } from './timeline.js';
 
 const POLL_MS = 1000;
@@ -14,19 +16,9 @@ const DENIED_POLL_MS = 5000;
 
 const history = new History();
 const timeline = new Timeline();
-const keys = new KeyBrowser();
-const diagnosis = new Diagnosis();
-const throughput = new Chart($('throughput'), 'Throughput', [
-  { name: 'reads', label: 'Reads', tone: 'one', filled: true },
-  { name: 'writes', label: 'Writes', tone: 'two', filled: true },
-  { name: 'failed', label: 'Failed', tone: 'three', hideIfZero: true },
-], (value, isTick) => (isTick && value % 1 ? `${value}` : formatShort(value)), { minStep: 1 });
-const latency = new Chart($('latency'), 'Latency', [
-  { name: 'read50', label: 'Read p50', tone: 'one', dashed: true },
-  { name: 'read99', label: 'Read p99', tone: 'one' },
-  { name: 'write50', label: 'Write p50', tone: 'two', dashed: true },
-  { name: 'write99', label: 'Write p99', tone: 'two' },
-], (value, isTick) => (isTick ? `${+value.toPrecision(3)}` : formatMs(value)));
+const isBrowsing = () => !$('view-keys').hidden && !isPaused && !document.hidden;
+const keys = new KeysView(isBrowsing);
+const diagnosis = new DiagnosisView();
 
 let view = null;
 let respondedAt = null;
@@ -51,6 +43,8 @@ async function poll() {
     if (!(error instanceof ApiError)) throw error;
     failure = error;
     if (error.status) respondedAt = performance.now();
+    if (error.status === 403 && !location.hash) location.replace('#keys');
+    if (error.status === 403 && isBrowsing()) keys.update(null);
   } finally {
     isPolling = false;
     showState();
@@ -68,19 +62,33 @@ function showUser(name) {
 
 function show() {
   const { health } = view;
-  document.title = `${health.leader ? '' : '(no leader) '}${view.cluster} · fastkv console`;
+  showTitle();
   setText($('where'), `${view.cluster}, served by ${health.node}`);
   setText($('about'), `fastkv ${view.version}. All data comes from ${health.node}; no other node is contacted.`);
-  showTiles(view, history);
+  showProblems(view);
+  showOverview(view, history);
   showMembers(view, history);
   showShards(view);
-  showSpace(view);
-  const samples = history.from(Chart.start(view.now_ms));
-  throughput.show(samples, view.now_ms);
-  latency.show(samples, view.now_ms);
   timeline.show(view);
-  keys.update(view);
-  diagnosis.update(view);
+  if (isBrowsing()) keys.update(view);
+}
+
+function showTitle() {
+  const { view: name, params } = currentRoute();
+  const parts = [params.key, $(`to-${name}`).firstChild.data, view?.cluster, 'fastkv'];
+  document.title = `${view && !view.health.leader ? '(no leader) ' : ''}${parts.filter(Boolean).join(' · ')}`;
+}
+
+function showRoute({ view: name, params }) {
+  const isEntered = $(`view-${name}`).hidden;
+  for (const link of $('views').children) link.ariaCurrent = link.id === `to-${name}` ? 'page' : null;
+  for (const each of document.querySelectorAll('.view')) each.hidden = each.id !== `view-${name}`;
+  $(`to-${name}`).href = hrefOf(name, params);      // a view reopens as it was left
+  if (document.activeElement.closest('[hidden]')) $(`view-${name}`).focus();
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close();      // it is about the previous key
+  showTitle();
+  ({ keys, diagnosis })[name]?.show(params);
+  if (isEntered && view && isBrowsing()) keys.update(view);
 }
 
 function showState() {
@@ -92,19 +100,26 @@ function showState() {
   }
   const sinceMs = respondedAt === null ? null : performance.now() - respondedAt;
   showLive(isPaused ? 'paused' : failure ? 'lost' : view ? 'live' : 'waiting', sinceMs, failure);
-  if (view || failure) showBanners(view, failure);
+  showFailure(view, failure);
 }
 
 $('pause').addEventListener('click', () => {
   isPaused = !isPaused;
   setText($('pause'), isPaused ? 'Resume' : 'Pause');
-  keys.pause(isPaused);
   showState();
   if (!isPaused) poll();
 });
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) poll();
 });
+document.addEventListener('keydown', (event) => {
+  const isTyping = event.target.closest?.('input, textarea, dialog');
+  if (event.key !== '/' || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+  event.preventDefault();
+  location.hash = $('to-keys').hash;
+  showRoute(currentRoute());
+  $('pattern').focus();
+});
 
+onRoute(showRoute);
 poll();
-keys.search();

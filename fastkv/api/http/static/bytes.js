@@ -26,6 +26,8 @@ export function compare(a, b) {
   return a.length - b.length;
 }
 
+export const startsWith = (key, prefix) => compare(key.subarray(0, prefix.length), prefix) === 0;
+
 /** Decode UTF-8, or return null if the bytes are invalid. */
 export function textOf(bytes) {
   try {
@@ -75,10 +77,29 @@ export function parseKey(text) {
   for (const [part] of text.matchAll(/\\x[0-9a-fA-F]{2}|\\[nrt\\]|[^\\]+|\\/gu)) {
     if (part.length === 4 && part.startsWith('\\x')) bytes.push(parseInt(part.slice(2), 16));
     else if (part.length === 2 && part[0] === '\\') bytes.push(named[part[1]]);
-    else bytes.push(...utf8.encode(part));
+    else for (const byte of utf8.encode(part)) bytes.push(byte);      // too many to pass as arguments
   }
   return Uint8Array.from(bytes);
 }
+
+/**
+ * Parse a search, which is a prefix or a Redis pattern, with the escapes of keys. Return the `prefix` of all results,
+ * and the pattern to `match`, or null if there is no wildcard.
+ */
+export function parsePattern(text) {
+  const [prefix, match] = [[], []];
+  let hasWildcard = false;
+  for (const [part] of text.matchAll(/\\x[0-9a-fA-F]{2}|\\[nrt\\*?[\]]|[^]/gu)) {
+    const bytes = parseKey(part.replace(/^\\(?=[*?[\]])/, ''));
+    hasWildcard ||= '*?['.includes(part);
+    if (!hasWildcard) prefix.push(...bytes);
+    match.push(...(part[0] === '\\' ? [92] : []), ...bytes);
+  }
+  return { prefix: Uint8Array.from(prefix), match: hasWildcard ? Uint8Array.from(match) : null };
+}
+
+/** Format a prefix as a search. */
+export const showPrefix = (bytes) => showKey(bytes).replace(/[*?[]/g, '\\$&');
 
 /** Percent-encode bytes for a path or query. Slashes are encoded too, so that no proxy resolves `..`. */
 export function percent(bytes) {

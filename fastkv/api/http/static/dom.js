@@ -2,6 +2,8 @@
 
 const SVG = 'http://www.w3.org/2000/svg';
 
+export const UNKNOWN = '–';
+
 export const $ = (id) => document.getElementById(id);
 
 /** Create an HTML element. Functions in `attributes` become event listeners; children are nodes or strings. */
@@ -28,10 +30,10 @@ function fill(element, attributes, children) {
 /** Create a scrolling table. `columns` maps each heading to a function that returns an item's cell. */
 export function tableOf(label, columns, items, attributes = {}) {
   const cells = (tag, content) => Object.entries(columns).map(([name, cell]) => (
-    el(tag, { 'data-column': name, scope: tag === 'th' && 'col' }, content(name, cell))));
+    el(tag, { 'data-column': name, role: tag === 'th' ? 'columnheader' : 'cell' }, content(name, cell))));
   return el('div', { class: 'elements', tabindex: 0, role: 'region', 'aria-label': label, ...attributes },
-    el('table', {}, el('thead', {}, el('tr', {}, ...cells('th', (name) => name))),
-      el('tbody', {}, ...items.map((item) => el('tr', {}, ...cells('td', (_, cell) => cell(item)))))));
+    el('table', { role: 'table' }, el('thead', {}, el('tr', { role: 'row' }, ...cells('th', (name) => name))),
+      el('tbody', {}, ...items.map((item) => el('tr', { role: 'row' }, ...cells('td', (_, cell) => cell(item)))))));
 }
 
 /** Set an element's text only if it differs, because a screen reader announces every update. */
@@ -39,14 +41,21 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Focus an element if the one that had the focus was removed or hidden. */
+export function rescueFocus(element) {
+  const focused = document.activeElement;
+  if (focused === document.body || !focused.checkVisibility()) element.focus({ preventScroll: true });
+}
+
 /** Sync the children of `parent` with `items` by key. Reused children keep their focus, position and listeners. */
 export function reconcile(parent, items, keyOf, create, update) {
   const present = new Map([...parent.children].map((child) => [child.dataset.key, child]));
+  const wanted = new Map([...items].map((item) => [keyOf(item), item]));
+  // Remove first, because a child that is moved loses the focus.
+  for (const [key, child] of present) if (!wanted.has(key)) child.remove();
   let at = parent.firstElementChild;
-  for (const item of items) {
-    const key = keyOf(item);
+  for (const [key, item] of wanted) {
     let child = present.get(key);
-    present.delete(key);
     if (!child) {
       child = create(item);
       child.dataset.key = key;
@@ -55,7 +64,6 @@ export function reconcile(parent, items, keyOf, create, update) {
     if (child === at) at = at.nextElementSibling;
     else parent.insertBefore(child, at);
   }
-  for (const child of present.values()) child.remove();
 }
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -74,6 +82,8 @@ const INTEGER = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 
 export const formatInt = (number) => INTEGER.format(number);
+
+export const plural = (count, noun) => `${formatInt(count)} ${noun}${count === 1 ? '' : 's'}`;
 
 /** Format a number; from 10,000, with three significant digits and a suffix such as K or M. */
 export const formatShort = (number) => (number >= 10_000 ? SHORT.format(number) : INTEGER.format(number));

@@ -4,7 +4,7 @@
 
 import { ApiError, editElement } from './api.js';
 import { bytesOf, parseKey, showKey, toBase64 } from './bytes.js';
-import { $, el, setText } from './dom.js';
+import { $, el, rescueFocus, setText } from './dom.js';
 
 const INPUTS = {
   list: ['value'], hash: ['field', 'value'], set: ['member'], zset: ['member', 'score'], stream: ['field', 'value'],
@@ -22,10 +22,11 @@ export function openEditor(db, key, type, item, onWritten) {
     inputs.map(({ name, value }) => [`${name}_base64`, toBase64(parseKey(name === 'score' ? value.trim() : value))]));
 
   async function send(add) {
+    const focused = document.activeElement;
     form.inert = true;
     try {
       await editElement(db, key, { type, remove: item, add });
-      $('editor').close();
+      if (form.isConnected) $('editor').close();
       onWritten();
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
@@ -33,6 +34,7 @@ export function openEditor(db, key, type, item, onWritten) {
       setText(note, error.message + (error.isUnknown ? ' The change may or may not have been applied.' : ''));
     } finally {
       form.inert = false;
+      rescueFocus(focused);
     }
   }
 
@@ -43,5 +45,6 @@ export function openEditor(db, key, type, item, onWritten) {
       button('Cancel', () => $('editor').close()), item && button('Remove', () => send(), 'danger'),
       isFixed ? null : button('Save', () => send(typed()))));
   $('editor').replaceChildren(form);
+  $('editor').onclose = () => rescueFocus($('value'));      // the element's row may have been redrawn
   $('editor').showModal();
 }

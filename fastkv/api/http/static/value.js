@@ -1,5 +1,5 @@
-// The value pane: shows a value as text, hex or base64, and edits or deletes it if `console.writes` is enabled.
-// A collection is shown as a table, and can only be deleted.
+// The value pane: shows a value as JSON, text, hex or base64, and edits or deletes it if `console.writes` is enabled.
+// A collection is shown as a table.
 //
 // Every write is conditional on the revision that was shown, so it never overwrites a value that the user has not seen.
 // It also carries an idempotency key, so it can be retried if the response is lost. On a conflict, the pane shows the
@@ -7,13 +7,16 @@
 
 import { ApiError, get, newIdempotencyKey, put, remove } from './api.js';
 import {
-  abbreviate, bytesOf, fromBase64, hexDump, isAddressable, parseKey, showKey, textOf, toBase64,
+  abbreviate, bytesOf, compare, fromBase64, hexDump, isAddressable, parseKey, showKey, showPrefix, textOf, toBase64,
 } from './bytes.js';
-import { $, el, formatBytes, formatDateTime, formatInt, setText } from './dom.js';
+import { consoleOf, shardOf } from './cluster.js';
+import { $, el, formatBytes, formatDateTime, formatInt, rescueFocus, setText } from './dom.js';
 import { ElementTable } from './elements.js';
+import { formatJson } from './json.js';
+import { hrefOf } from './route.js';
 
 const SHOWN_BYTES = 65_536;
-const VIEWS = { Text: (bytes) => textOf(bytes), Hex: hexDump, Base64: toBase64 };
+const VIEWS = { JSON: formatJson, Text: textOf, Hex: hexDump, Base64: toBase64 };
 
 /** Return whether a textarea preserves these bytes. It does not preserve carriage returns. */
 const isPlain = (bytes) => textOf(bytes) !== null && !/[\r\0]/.test(textOf(bytes));
@@ -23,57 +26,81 @@ export class ValuePane {
   #db;
   #key = null;
   #shown = null;
-  #drawnTable = null;
-  #view = 'Text';
+  #position = {};
+  #shards = [];
+  #view = 'JSON';
   #writes = false;
   #form = null;
   #conflictAction = null;
   #loading = null;
-  #tableLoad = null;
+  #isRefreshDue = false;
+  #isUnavailable = false;
   #onWritten;
 
   /** `onWritten` is called with the key after a put, and with null after a delete. */
-  constructor(db, onWritten) {
+  constructor(onWritten) {
     this.#onWritten = onWritten;
-    this.useDatabase(db);
   }
 
-  /** Close the value or form, and use database `db` from now on. */
-  useDatabase(db) {
-    this.#db = db;
-    this.#key = this.#form = null;
-    this.#empty();
-  }
-
-  /** Enable or disable editing. */
-  allow(writes) {
+  /** Apply the cluster's overview: whether editing is enabled, and the shards. */
+  configure({ console_writes: writes, shards }) {
+    this.#shards = shards;
     if (writes === this.#writes) return;
     this.#writes = writes;
-    if (this.#shown && !this.#form) this.#show();
+    this.#shown?.table?.root.remove();
+    if (this.#shown && !this.#form && !this.#host.inert) this.#show();
   }
 
-  /** Show a key's value. */
-  async open(key) {
-    this.#key = key;
-    this.#form = null;
-    await this.#load();
+  /** Show a key's value, or nothing for null. A collection opens at `position`, which has `reverse` and `start`. */
+  async open(db, key, position) {
+    const isSame = db === this.#db && key && this.#key && compare(key, this.#key) === 0;
+    this.#position = position;
+    if (isSame && this.#shown?.table && !this.#form && !this.#host.inert) return this.#shown.table.seek(position);
+    if (!key || db !== this.#db) this.#empty();
+    this.#host.inert = Boolean(key);      // it still shows the previous key
+    [this.#db, this.#key, this.#form] = [db, key, null];
+    return key && this.#load();
+  }
+
+  /** Whether the value should be read again even if nothing has changed. */
+  get hasFailed() {
+    return this.#shown ? Boolean(this.#shown.table?.hasFailed) : this.#isUnavailable;
+  }
+
+  /** Return whether another key may be shown. Ask the user if that would discard an edit. */
+  mayClose() {
+    const area = this.#form?.querySelector('textarea');
+    return !area || area.value === area.defaultValue || confirm('Discard the unsaved value?');
   }
 
   /** Reload the value after a change, unless this pane's own write is in flight. Unsaved edits are kept. */
   async refresh() {
-    await this.#tableLoad;      // otherwise each change of a busy collection would abort the last one's load
-    if (this.#key && !this.#form?.dataset.busy) await this.#load(true);
+    this.#isRefreshDue = true;
+    if (this.#key && !this.#loading && !this.#form?.dataset.busy) await this.#load(true);
   }
 
   async #load(isRefresh = false) {
     this.#loading?.abort();
     const loading = new AbortController();
-    this.#loading = loading;
+    [this.#loading, this.#isRefreshDue] = [loading, false];
+    await this.#fetch(loading, isRefresh);
+    if (this.#loading !== loading) return;
+    this.#loading = null;
+    if (this.#isRefreshDue) this.refresh();
+  }
+
+  async #fetch(loading, isRefresh) {
     const key = this.#key;
     try {
-      const { body, etag, isStale } = await this.#read(key, loading.signal);
-      const isSame = isRefresh && this.#shown?.etag === etag && this.#shown.isStale === isStale;
+      const isComplete = isRefresh && !this.hasFailed;
+      const known = isComplete && !this.#shown?.isStale && this.#shown?.etag;
+      const { body, etag, isStale } = await this.#read(key, loading.signal, known);
+      const isSame = isComplete && this.#shown?.etag === etag && this.#shown.isStale === isStale;
       if (isSame || key !== this.#key) return;
+      if (!body) {
+        if (isStale) await this.#fetch(loading, false);      // to show that
+        return;
+      }
       const { revision, version } = body;
       if (this.#form) {
         if (etag !== this.#shown?.etag && !this.#isConflictShown) {
@@ -84,8 +111,7 @@ export class ValuePane {
       }
       const kept = isRefresh && this.#shown?.key === key && this.#shown.table?.type === body.type;
       const table = body.type && (kept ? this.#shown.table : this.#newTable(key, body.type));
-      this.#tableLoad = table?.load();
-      await this.#tableLoad;
+      await table?.load();
       if (loading.signal.aborted || key !== this.#key || this.#form) return;
       const expiry = expiryOf(body);
       this.#shown = { key, bytes: bytesOf(body, 'value'), table, etag, isStale, revision, version, expiry };
@@ -93,7 +119,7 @@ export class ValuePane {
     } catch (error) {
       if (loading.signal.aborted || key !== this.#key) return;
       const isGone = error.code === 'KEY_NOT_FOUND';
-      if (!this.#form) this.#empty(isGone ? 'The key no longer exists.' : error.message, 'bad');
+      if (!this.#form) this.#showError(error);
       else if (!this.#isConflictShown) {
         this.#note('bad', isGone ? 'Another client deleted this key.' : error.message);
         if (isGone) this.#showConflict(null);
@@ -102,72 +128,89 @@ export class ValuePane {
   }
 
   #newTable(key, type) {
-    const table = new ElementTable(this.#db, key, type, () => {
-      if (this.#shown?.table !== table || this.#form) return;
-      this.#show();
-      this.#host.querySelector('.elements')?.scrollTo(0, 0);
+    const table = new ElementTable(this.#db, key, type, this.#position, () => {
+      if (this.#shown?.table === table && !this.#form && !this.#host.inert) this.#show();
     });
     return table;
   }
 
-  async #read(key, signal) {
-    if (isAddressable(key)) return get(this.#db, key, signal);
+  async #read(key, signal, knownEtag) {
+    if (isAddressable(key)) return get(this.#db, key, signal, knownEtag);
     throw new ApiError(`A browser cannot request the key ${showKey(key)} because it is a relative path. Use the CLI.`);
   }
 
   // -- rendering -----------------------------------------------------------------------------------------------------
 
-  #empty(text = 'Select a key to see its value.', tone = '') {
+  #empty(text = 'Select a key to see its value.', tone = '', link = null) {
     this.#shown = null;
     const name = this.#key && tone ? [el('h3', { class: 'key' }, showKey(this.#key))] : [];
-    this.#fill(...name, el('p', { class: `nothing ${tone}` }, text));
+    this.#fill(...name, el('p', { class: `nothing ${tone}` }, text), link);
+  }
+
+  #showError({ code, message, status }) {
+    this.#isUnavailable = isAddressable(this.#key) && (!status || status >= 500);
+    const owner = code === 'MOVED' && shardOf(this.#shards, this.#key);
+    const db = Number(this.#db);
+    const link = (href, text) => el('a', { href, 'data-role': 'go' }, text);
+    if (owner) {
+      const href = consoleOf(owner) + hrefOf('keys', { db, key: showKey(this.#key) });
+      this.#empty(`The key belongs to shard ${owner.name}.`, 'bad', link(href, 'Open it there'));
+    } else if (code === 'KEY_NOT_FOUND') {
+      const href = hrefOf('keys', { db, q: showPrefix(this.#key) });
+      this.#empty('The key does not exist.', 'bad', link(href, 'Find keys that start with it'));
+    } else this.#empty(message, 'bad');
   }
 
   #fill(...children) {
     const focused = this.#host.contains(document.activeElement) ? document.activeElement.dataset.role : null;
+    const text = () => this.#host.querySelector('[data-role=text]');
+    const scrolled = this.#host.inert ? 0 : text()?.scrollTop ?? 0;
     this.#host.replaceChildren(...children.filter(Boolean));
-    if (focused) this.#host.querySelector(`[data-role="${focused}"]`)?.focus();
+    text()?.scrollTo(0, scrolled);
+    this.#host.inert = false;
+    if (focused) this.#host.querySelector(`[data-role="${focused}"]`)?.focus({ preventScroll: true });
   }
 
   #show() {
     const { bytes, table, revision, version, isStale, expiry } = this.#shown;
     const isText = textOf(bytes) !== null;
-    const view = isText || this.#view !== 'Text' ? this.#view : 'Hex';
+    const isJson = bytes.length <= SHOWN_BYTES && formatJson(bytes) !== null;
+    const views = Object.keys(VIEWS).slice(isJson ? 0 : isText ? 1 : 2);
+    const view = views.includes(this.#view) ? this.#view : views[0];
     const facts = [`revision ${formatInt(revision)}`, `version ${formatInt(version)}`,
       ...(table?.facts ?? [formatBytes(bytes.length), isText ? 'UTF-8' : 'binary']),
       ...(expiry.at ? [`expires at ${formatDateTime(expiry.at)}`] : []),
       ...(expiry.lease ? [`expires with lease ${expiry.lease}`] : []), ...(isStale ? ['stale read: no leader'] : [])];
     const top = [
-      el('h3', { class: 'key' }, showKey(this.#key)),
+      el('div', { class: 'bar' }, el('h3', { class: 'key' }, showKey(this.#key)),
+        this.#writes ? this.#actions() : null),
       el('p', { class: 'note' }, facts.join(' · ')),
-      el('div', { class: 'bar' },
-        table?.pager(this.#writes) ?? this.#choice(view, isText), this.#writes ? this.#actions() : null),
     ];
     if (table) {
-      const scrolled = this.#host.querySelector('.elements')?.scrollTop ?? 0;     // a busy key is redrawn often
-      this.#fill(...top, table.table(this.#writes), ...table.groupTables());
-      if (table === this.#drawnTable) this.#host.querySelector('.elements')?.scrollTo(0, scrolled);
-      this.#drawnTable = table;
+      // A busy key is redrawn often, which must not disturb a click or what is being typed.
+      if (table.root.isConnected) setText(this.#host.children[1], facts.join(' · '));
+      else this.#fill(...top, table.root);
+      table.draw(this.#writes);
       return;
     }
     const visible = truncate(bytes, view);
     this.#fill(
       ...top,
-      el('pre', { tabindex: 0, 'aria-label': `The value as ${view}` }, VIEWS[view](visible)),
+      this.#choice(view, views),
+      el('pre', { tabindex: 0, 'data-role': 'text', 'aria-label': `The value as ${view}` }, VIEWS[view](visible)),
       bytes.length ? null : el('p', { class: 'nothing' }, 'The value is empty.'),
       bytes.length > visible.length && el('p', { class: 'note' }, `Showing the first ${formatBytes(visible.length)}.`),
     );
   }
 
-  #choice(chosen, isText) {
+  #choice(chosen, views) {
     const choose = (name) => {
       this.#view = name;
       this.#show();
     };
     return el('div', { class: 'choice', role: 'group', 'aria-label': 'Show as' },
-      ...Object.keys(VIEWS).map((name) => el('button', {
+      ...views.map((name) => el('button', {
         type: 'button', 'data-role': name, 'aria-pressed': String(name === chosen), click: () => choose(name),
-        disabled: name === 'Text' && !isText,
       }, name)));
   }
 
@@ -206,7 +249,7 @@ export class ValuePane {
   #openForm(title, fields, { bytes, etag, expiry }, keyOf) {
     const isText = isPlain(bytes);
     const area = el('textarea', { id: 'edited', rows: 10, spellcheck: 'false' });
-    area.value = isText ? textOf(bytes) : toBase64(bytes);
+    area.defaultValue = isText ? textOf(bytes) : toBase64(bytes);
     let sent;
     let idempotencyKey;
     let expiryQuery;
@@ -218,7 +261,7 @@ export class ValuePane {
       if (!value || !key.length) return;
       await this.#write((db) => put(db, key, value, over, idempotencyKey, expiryQuery), key, key);
     };
-    this.#conflictAction = { over: 'Overwrite', recreate: 'Recreate key', isText, run: save };
+    this.#conflictAction = { over: 'Overwrite', recreate: 'Recreate key', isText, keyOf, run: save };
     this.#form = el('form', {
       submit: (event) => {
         event.preventDefault();
@@ -248,9 +291,9 @@ export class ValuePane {
     }
   }
 
-  #cancel() {
+  async #cancel() {
     this.#form = null;
-    if (this.#key) this.#load();
+    if (this.#key) await this.#load();
     else this.#empty();
     this.#host.querySelector('[data-role="edit"]')?.focus();
   }
@@ -259,7 +302,8 @@ export class ValuePane {
     const dialog = $('confirm');
     const { etag } = this.#shown;
     const idempotencyKey = newIdempotencyKey();
-    setText($('confirm-text'), `Delete ${abbreviate(showKey(this.#key))}${this.#db ? ` from database ${this.#db}` : ''}?`);
+    const from = Number(this.#db) ? ` from database ${this.#db}` : '';
+    setText($('confirm-text'), `Delete ${abbreviate(showKey(this.#key))}${from}?`);
     $('confirm-yes').onclick = () => {
       dialog.close();
       this.#delete(etag, idempotencyKey);
@@ -272,7 +316,7 @@ export class ValuePane {
   async #delete(etag, idempotencyKey) {
     const key = this.#key;
     const run = (over) => this.#delete(over, newIdempotencyKey());
-    this.#conflictAction = { over: 'Delete anyway', isText: true, run };
+    this.#conflictAction = { over: 'Delete anyway', isText: true, keyOf: () => key, run };
     this.#form = el('div', { class: 'form' }, el('h3', { class: 'key' }, showKey(key)), ...this.#outcome('Deleting'),
       el('div', { class: 'actions' },
         el('button', { type: 'button', 'data-role': 'again', click: () => this.#delete(etag, idempotencyKey) },
@@ -337,6 +381,8 @@ export class ValuePane {
     }
     if (this.#form !== form) return;
     this.#note('bad', text);
+    // The name of a new key was changed meanwhile. The two keys may have the same revision.
+    if (compare(key, this.#conflictAction.keyOf()) !== 0) return;
     if (!isKnown) return;       // the user can retry the write
     this.#showConflict(other);
     form.querySelector('[data-role="again"]').hidden = true;
@@ -350,15 +396,13 @@ export class ValuePane {
     form.dataset.busy = 'yes';
     this.#loading?.abort();     // it would show the conflict early, and the buttons would then move under the pointer
     try {
-      const db = this.#db;
-      await send(db);
-      if (this.#form === form) {
-        this.#form = null;
-        this.#key = written;
-        if (written) await this.#load();
-        else this.#empty('Deleted.');
-      }
-      if (db === this.#db) this.#onWritten(written);
+      await send(this.#db);
+      if (this.#form !== form) return;
+      [this.#form, this.#key] = [null, written];
+      this.#onWritten(written);
+      if (written) await this.#load();
+      else this.#empty('Deleted.');
+      rescueFocus(this.#host);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (this.#form !== form) return;

@@ -1,0 +1,94 @@
+// The active problems, each with its remedy, and the state of the connection to the node.
+
+import { $, el, formatBytes, formatDuration, formatInt, reconcile, setText } from './dom.js';
+
+export const LAG_WARN = 1000;
+// The thresholds of the alerts FastkvDiskFilling and FastkvQuotaFilling.
+export const isDiskFilling = (disk) => disk.free_bytes < 0.15 * disk.bytes;
+export const isQuotaFilling = ({ live_bytes: live, quota_bytes: quota, policy = 'noeviction' }) => (
+  Boolean(quota) && policy === 'noeviction' && live > 0.9 * quota);
+
+/** Yield `[tone, text, remedy]` for each problem, the most serious first. */
+function* problemsOf({ health, members, problems, space }) {
+  if (!health.leader) {
+    yield ['bad', 'There is no leader: writes wait or fail, and values may be stale.',
+      'Start the missing nodes, or fix the network between them. A majority must run.'];
+  }
+  for (const { text, remedy } of problems) yield ['bad', text, remedy];
+  const explained = health.leader ? [] : ['leader', 'caught_up'];
+  const failed = Object.keys(health.checks).filter((name) => !health.checks[name] && !explained.includes(name));
+  if (failed.length && !problems.length) {
+    yield ['bad', `${health.node} fails health checks: ${failed.join(', ')}.`,
+      "Stop no other node. Run `fastkv inspect status`, and read this node's log."];
+  }
+  const gone = members.filter((member) => member.state === 'Unknown').map((member) => member.id);
+  if (gone.length) {
+    yield ['warn', `Unreachable: ${gone.join(', ')}.`,
+      "Stop no other node. Read the end of the node's log, and restart it. If its disk is lost, replace it."];
+  }
+  if (members.filter((member) => member.state === 'Leader').length > 1) {
+    yield ['warn', 'Two members report as leader.', 'If this lasts, fix the network of the one with the lower term.'];
+  }
+  if (health.snapshot) yield ['warn', `${health.node} is receiving a snapshot.`, 'Wait, and stop no other node.'];
+  for (const { id, disk, lag, state } of members) {
+    if (disk && isDiskFilling(disk)) {
+      yield ['warn', `The disk of ${id} has only ${formatBytes(disk.free_bytes)} free.`,
+        'Delete keys and run `fastkv defrag`, or enlarge the disk.'];
+    }
+    if (state !== 'Unknown' && lag > 10 * LAG_WARN) {
+      yield ['warn', `${id} is ${formatInt(lag)} entries behind.`, "If the lag grows, check that node's disk and CPU."];
+    }
+  }
+  for (const [db, one] of [['', space.cluster], ...Object.entries(space.databases)]) {
+    if (!one.full && isQuotaFilling(one)) {
+      yield ['warn', `${db ? `Database ${db}` : 'The cluster'} uses more than 90% of its quota.`,
+        'Delete keys, or raise the quota with `fastkv quota set`.'];
+    }
+  }
+}
+
+/** Set a text in which backticks mark code. */
+function setProse(element, text) {
+  if (element.textContent === text.replaceAll('`', '')) return;
+  element.replaceChildren(...text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : part)));
+}
+
+export function showProblems(view) {
+  const problems = [...problemsOf(view)];
+  reconcile($('problems'), problems.entries(), ([at]) => `${at}`, () => el('li', {}, el('p'), el('p')),
+    (row, [, [tone, text, remedy]]) => {
+      row.className = `banner ${tone}`;
+      setProse(row.firstChild, text);
+      setProse(row.lastChild, remedy);
+    });
+  $('problems-section').hidden = $('problem-count').hidden = !problems.length;
+  $('problem-count').className = `badge ${problems[0]?.[0]}`;
+  setText($('problem-count').firstChild, `${problems.length}`);
+}
+
+/** Explain why the overview could not be fetched. */
+function describeFailure({ status, message }, node) {
+  if (status === 401) return `Not signed in: ${message}. Reload the page to sign in.`;
+  if (status === 403) return `Cannot show the cluster: ${message}. You can still browse the keys that you may read.`;
+  if (status) return `${node} responded with an error: ${message}. Retrying.`;
+  return `${node} is not responding. Retrying; if it is down, open the console of another node.`;
+}
+
+/** Show the ApiError of the latest poll, or nothing for null. */
+export function showFailure(view, failure) {
+  const shown = view ? ' Showing the last known state.' : '';
+  setText($('failure'), failure ? describeFailure(failure, view?.health.node ?? 'The node') + shown : '');
+}
+
+/** Update the connection indicator in the header. */
+export function showLive(state, sinceResponseMs, failure) {
+  const texts = {
+    waiting: 'Connecting',
+    live: 'Live',
+    paused: 'Paused',
+    lost: sinceResponseMs === null ? 'No response' : `Disconnected for ${formatDuration(sinceResponseMs)}`,
+  };
+  if (failure?.status) texts.lost = { 401: 'Not signed in', 403: 'Permission denied' }[failure.status] ?? 'Error';
+  $('live').dataset.state = state;
+  setText($('live-text'), texts[state]);
+}
