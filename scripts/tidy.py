@@ -28,8 +28,10 @@ FORBIDDEN = {
     r"\b(TOD[O]|FIXM[E]|XX[X])\b": "unfinished work: finish it or file an issue",
     r"(?<![\w.])/(work|root|home|Users|opt)/\w": "path of one particular machine",
 }
-WRONG_PACKAGE = re.compile(r"pip3? (install|download)[^`\n]*[ '\"]fastkv(?![\w./-])|(?<![\w./-])fastkv\[[a-z]+[,\]]")
-"""An unrelated project has the name `fastkv` on PyPI."""
+WRONG_PACKAGE = re.compile(
+    r"pip3? (install|download)[^`\n]*[ '\"]fastkv(-raft)?(?![\w./-])|(?<![\w./-])fastkv\[[a-z]+[,\]]"
+)
+"""An unrelated project has the name `fastkv` on PyPI, and anybody could take `fastkv-raft`."""
 
 
 def text_files(root: Path) -> Iterator[Path]:
@@ -72,7 +74,7 @@ def problems(root: Path, path: Path) -> Iterator[str]:
             line = text.count("\n", 0, match.start()) + 1
             yield f"line {line}: {problem}"
     if path.name != "CHANGELOG.md" and WRONG_PACKAGE.search(text):
-        yield "names another project's package: the distribution is fastkv-raft"
+        yield "names another project's package: install from a checkout, a git URL or a wheel"
     if path.suffix == ".py":
         yield from missing_docstrings(text, in_package=path.is_relative_to(root / "fastkv"))
     elif path.suffix == ".pyx":

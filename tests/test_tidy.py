@@ -14,6 +14,7 @@ FAULTY = {
     "later.txt": ("TO" + "DO\n", "line 1: unfinished work"),
     "path.txt": ("/ho" + "me/ada\n", "line 1: path of one particular machine"),
     "install.txt": ("pip install fast" + "kv\n", "names another project's package"),
+    "unpublished.txt": ("pip install 'fast" + "kv-raft[otel]'\n", "names another project's package"),
     "extra.txt": ("needs fast" + "kv[chaos]\n", "names another project's package"),
     "page.md": ("[a](gone.md)\n", "broken link to gone.md"),
     "bare.py": ("x = 1\n", "the module has no docstring"),
@@ -26,7 +27,7 @@ FAULTY = {
 
 def test_each_problem_is_reported_and_a_long_clean_file_is_not(tmp_path):
     (tmp_path / "fastkv").mkdir()
-    (tmp_path / "long.py").write_text('"""pip install fastkv-raft"""\n' + "x = 1\n" * 1000)
+    (tmp_path / "long.py").write_text('"""pip install ."""\n' + "x = 1\n" * 1000)
     for name, (text, _) in FAULTY.items():
         (tmp_path / name).write_bytes(text.encode())
     done = subprocess.run([sys.executable, SCRIPT, tmp_path], capture_output=True, text=True)

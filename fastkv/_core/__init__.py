@@ -18,8 +18,8 @@ try:
     from fastkv._core import codes as _codes
 except ImportError as missing:
     raise ImportError(
-        "fastkv's compiled core is not built for this Python. Build it with "
-        "`pip install .` (or, in a checkout, `pip install -e .[dev]` or `python setup.py build_ext --inplace`)."
+        "fastkv's compiled core is not built for this Python. In a checkout, install it with `pip install .`, or "
+        "build it in place with `python setup.py build_ext --inplace`."
     ) from missing
 
 del _codes

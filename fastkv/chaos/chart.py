@@ -29,7 +29,7 @@ def draw(timeline: dict[str, Any], path: Path) -> None:
     try:
         import matplotlib
     except ImportError:
-        missing = "cannot draw the chart: matplotlib is not installed; run pip install 'fastkv-raft[chaos]'"
+        missing = "cannot draw the chart: matplotlib is not installed; run `pip install matplotlib`"
         raise PrerequisiteError(missing) from None
     matplotlib.use("agg")
     from matplotlib import pyplot

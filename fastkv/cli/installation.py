@@ -22,8 +22,8 @@ SERVER_PACKAGES = {
 """Maps each module that the server requires to its distribution name."""
 REMEDY = (
     "The server runs on Linux only. There, install a C compiler and Python's headers (Debian: apt install gcc "
-    "python3-dev), then reinstall from the fastkv checkout with `pip install .`; or install a server wheel of "
-    "fastkv-raft; or use Docker (docs/deployment.md). The client commands work without the server."
+    "python3-dev), then reinstall from the fastkv checkout with `pip install .`; or install a wheel built with "
+    "them (docs/install.md); or use Docker. The client commands work without the server."
 )
 
 

@@ -33,7 +33,7 @@ def importing_psycopg() -> Iterator[None]:
     try:
         yield
     except ImportError as error:
-        missing = f"storage.engine postgres requires psycopg: pip install 'fastkv-raft[postgres]' ({error})"
+        missing = f"storage.engine postgres requires psycopg: run `pip install 'psycopg[binary]>=3.1,<4'` ({error})"
         raise ConfigError(missing) from None
 
 

@@ -63,6 +63,6 @@ def test_a_picture_is_drawn(tmp_path: Path) -> None:
 
 def test_without_matplotlib_it_says_how_to_get_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
-    with pytest.raises(PrerequisiteError, match=r"pip install 'fastkv-raft\[chaos\]'"):
+    with pytest.raises(PrerequisiteError, match="pip install matplotlib"):
         draw(timeline(good()), tmp_path / "timeline.png")
     assert not (tmp_path / "timeline.png").exists()

@@ -141,5 +141,5 @@ def test_without_the_extra_it_says_what_to_install(tmp_path: Path) -> None:
     node: Node = cluster.nodes["node-1"]
     node.start(environment={"PYTHONPATH": os.pathsep.join([str(tmp_path), os.environ.get("PYTHONPATH", "")])})
     assert node.exit_status() == 1
-    assert "pip install 'fastkv-raft[otel]'" in node.log_text()
+    assert "pip install opentelemetry-sdk" in node.log_text()
     assert "Traceback" not in node.log_text()

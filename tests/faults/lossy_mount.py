@@ -148,7 +148,7 @@ def what_is_missing() -> str:
     if ctypes.util.find_library(LIBRARY) is None:
         return "libfuse3 is missing: sudo apt-get install fuse3"
     if importlib.util.find_spec("mfusepy") is None:
-        return "the Python package mfusepy is missing: pip install 'fastkv-raft[dev]'"
+        return "the Python package mfusepy is missing: pip install mfusepy"
     return ""
 
 

@@ -53,7 +53,7 @@ class RedisSource:
         try:
             self.make_connection(self._url)
         except ImportError as error:
-            missing = f"importing from a Redis server requires redis-py: pip install 'fastkv-raft[redis]' ({error})"
+            missing = f"importing from a Redis server requires redis-py: run `pip install 'redis>=5'` ({error})"
             raise BadImportError(missing) from None
         except (TypeError, ValueError) as error:        # redis-py checks the options that are passed on to it
             raise BadImportError(f"invalid Redis address: unsupported option: {error}") from None

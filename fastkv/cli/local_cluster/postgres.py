@@ -24,7 +24,7 @@ def postgres_settings(text: str, directory: Path) -> dict[str, Any]:
         from psycopg import ProgrammingError
         from psycopg.conninfo import conninfo_to_dict
     except ImportError as error:
-        missing = f"--postgres requires psycopg: pip install 'fastkv-raft[postgres]' ({error})"
+        missing = f"--postgres requires psycopg: run `pip install 'psycopg[binary]>=3.1,<4'` ({error})"
         raise ConfigError(missing) from None
     try:
         fields = conninfo_to_dict(text)
