@@ -14,6 +14,8 @@
 #                       ~/.cache/fastkv, unless they are on PATH or FASTKV_KUBERNETES_BIN has Kubernetes' programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
+#
+# The pytest option --no-skips fails a test that this machine cannot run. A release needs --all --no-skips.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -310,7 +312,7 @@ else
     ! selected integration || step "slow tests" slow_tests
     finish_background
     ! selected long || step "core and storage on the debug build" on_debug_build run_pytest -n "$(nproc)" \
-        --dist worksteal tests/core tests/storage --ignore tests/storage/postgres
+        --dist worksteal -m "$chosen" tests/core tests/storage --ignore tests/storage/postgres
 fi
 
 [[ ! -s $failures ]] || die "failed: $(paste -sd';' "$failures" | sed 's/;/; /g')"

@@ -30,6 +30,23 @@ settings.load_profile("fastkv")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", action="append", choices=TIERS, help="run only this tier; may be repeated")
+    parser.addoption("--no-skips", action="store_true", help="fail a test that would be skipped, as a release does")
+
+
+def refuse_skip(node, report):
+    if report.skipped and node.config.getoption("no_skips") and not node.get_closest_marker("may_skip"):
+        report.outcome, report.longrepr = "failed", f"--no-skips requires this test: {report.longrepr}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item):
+    return refuse_skip(item, (yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    return refuse_skip(collector, (yield))
 
 
 @pytest.hookimpl(wrapper=True)

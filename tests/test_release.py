@@ -1,7 +1,9 @@
 """The checks of the release workflow. tests/e2e/test_packages.py builds its packages."""
 
+import re
 import runpy
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -61,3 +63,21 @@ def test_every_supported_python_gets_a_server_wheel():
 @pytest.mark.needs("actionlint")
 def test_the_workflows_are_valid():
     assert subprocess.run(["actionlint"], cwd=ROOT, check=False).returncode == 0
+
+
+@pytest.mark.integration
+def test_a_skipped_test_fails_a_release(tmp_path):
+    for name, code in {
+        "module": "pytest.importorskip('absent')",
+        "marked": "@pytest.mark.skipif(True, reason='no root')\ndef test(): pass",
+        "late": "def test(): pytest.skip('no Docker')",
+        "speed": "@pytest.mark.may_skip\ndef test(): pytest.skip('another machine')",
+    }.items():
+        (tmp_path / f"test_{name}.py").write_text(f"import pytest\n{code}\n")
+    steps = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["integration"]["steps"]
+    of_a_release = steps[-1]["run"].removeprefix("./scripts/test.sh --all").split()
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--continue-on-collection-errors", tmp_path]
+    for options, status, summary in ([], 0, "4 skipped"), (of_a_release, 1, "1 failed, 1 skipped,.* 2 errors"):
+        done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True, check=False)
+        assert done.returncode == status
+        assert re.search(summary, done.stdout), done.stdout

@@ -48,10 +48,13 @@ jobs:
   integration:
     name: ${{ github.event_name == 'pull_request' && 'integration' || 'all' }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     container:
       image: python:3.11-bookworm
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - /tmp # the tests' own Docker engine cannot keep its layers on the container's overlay
+        - /lib/modules:/lib/modules:ro
     steps:
       - uses: actions/checkout@v5
         with:
@@ -60,10 +63,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # the script installs Kubernetes and Redis 7.4 with it
         with:
           init-shell: none
+      - run: ./scripts/nest-cgroups.sh
       - if: github.event_name == 'pull_request'
         run: ./scripts/test.sh --integration-only
       - if: github.event_name != 'pull_request'
-        run: ./scripts/test.sh --all
+        run: ./scripts/test.sh --all --no-skips
 
   server-wheels:
     runs-on: ${{ matrix.runner }}

@@ -9,9 +9,11 @@ import pytest
 from bench.cluster import instructions
 from fastkv import compiled
 
-pytestmark = [pytest.mark.e2e, pytest.mark.alone]
+pytestmark = [pytest.mark.e2e, pytest.mark.alone, pytest.mark.may_skip]
 
 TOLERANCE = 1.1
+ROUNDS = 40
+"""On a busy machine, most rounds include the messages of a tick."""
 
 
 @pytest.mark.timeout(1500)
@@ -24,9 +26,10 @@ def test_no_count_has_grown(tmp_path):
     def is_low_enough(load, role, count):
         return count <= TOLERANCE * recorded[load][role]
 
+    measured = instructions.measure(instructions.LOADS, tmp_path, is_low_enough=is_low_enough, rounds=ROUNDS)
     grown = {
         f"{load}, {role}": f"{count:,} instead of {recorded[load][role]:,}"
-        for load, counts in instructions.measure(instructions.LOADS, tmp_path, is_low_enough=is_low_enough)
+        for load, counts in measured
         for role, count in counts.items()
         if not is_low_enough(load, role, count) or count < recorded[load][role] / 2     # or it has counted nothing
     }

@@ -11,6 +11,7 @@ import os
 import re
 import shlex
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -83,6 +84,12 @@ class Engine:
         """Whether the engine responds."""
         return self.run("docker", "info", "--format", "{{.ServerVersion}}", check=False).returncode == 0
 
+    @property
+    def is_outside(self) -> bool:
+        """Whether this is a container with its host's engine, as on GitHub. That one has other ports and files."""
+        in_container = Path("/.dockerenv").exists() or Path("/run/.containerenv").exists()
+        return in_container and self.docker("info", "--format", "{{.Name}}") != socket.gethostname()
+
 
 def compose_command(engine: Engine) -> list[str]:
     """Return the Compose command. Raises EngineUnavailable if Compose is not installed."""
@@ -98,7 +105,7 @@ def running_engine(directory: Path) -> Iterator[Engine]:
     if not shutil.which("docker"):
         raise EngineUnavailable("no docker command: apt-get install docker.io docker-compose")
     present = Engine({})
-    if present.is_running:
+    if present.is_running and not present.is_outside:
         yield present
         return
     # The engine needs iptables to set up DNS inside each container's network namespace.

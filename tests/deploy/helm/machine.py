@@ -59,6 +59,7 @@ def _boot(images, network):
     _create_network(network.address)
     _start_containerd(here, images, network.pods)
     start("store", sys.executable, "-m", "fastkv", "serve", "--etcd-port=2379", "--data-dir=store")
+    eventually(lambda: succeeds("curl --fail http://127.0.0.1:8081/readyz"), within_s=WITHIN_S, what="the store")
     (here / "control").mkdir()
     control = Kubernetes(here / "control")
     control.start_apiserver(

@@ -25,7 +25,8 @@ def run():
     install, begin, finish = re.findall(r"```bash\n(.*?)```", section, re.DOTALL)[:3]
     start_s3()
     sh("kubectl create secret generic s3" + "".join(f" --from-literal={k}={v}" for k, v in S3_KEYS.items()))
-    values = {**VALUES, "auth": {}, "shards": {"group": "shop"}}
+    patient = {**VALUES["config"], "limits": {"request_timeout_ms": 50_000}}      # nine pods share a busy machine
+    values = {**VALUES, "auth": {}, "shards": {"group": "shop"}, "config": patient}
     sh(f"ln -s {ROOT}/deploy; cat > values.yaml", json.dumps(values))
     sh(install)
 

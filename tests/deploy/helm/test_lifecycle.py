@@ -3,7 +3,6 @@
 import os
 import shutil
 import sys
-from pathlib import Path
 
 import pytest
 import yaml
@@ -17,7 +16,6 @@ from tests.redis.queues.packages import provide
 pytestmark = [
     pytest.mark.long, pytest.mark.timeout(4000), pytest.mark.xdist_group("docker"), pytest.mark.needs("helm"),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can run a kubelet"),
-    pytest.mark.skipif(not Path("/sys/fs/cgroup/memory").is_dir(), reason="the kubelet's sandbox needs cgroup v1"),
 ]  # fmt: skip
 
 
