@@ -15,9 +15,10 @@ Environment variables:
 Sources are translated to C only when modules are built, so a source distribution contains no generated code.
 """
 
+import functools
 import gc
 import itertools
-import multiprocessing.connection
+import multiprocessing
 import os
 import re
 import runpy
@@ -26,7 +27,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -41,11 +42,13 @@ MODE = "debug" if DEBUG else "release"
 # "turn" is the name that 0.2 used for the mypyc library.
 ONLY = ["mypyc" if name == "turn" else name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
 CPUS = len(os.sched_getaffinity(0)) if sys.platform == "linux" else 1
+MIN_SAVED_BYTES = 10_000
+"""Analysing fewer declarations takes less time than a fork."""
 
 LEVEL_IN_CFLAGS = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
 COLD = '__attribute__((cold, optimize("O0")))'      # for module initialisation, which runs once
 # Warnings about generated code help no user, and some of them take longer than the compilation.
-RELEASE_FLAGS = ["-g0", "-w", "-Wno-misleading-indentation"]
+RELEASE_FLAGS = ["-g0", "-w", "-Wno-all"]
 CYTHON_FLAGS = [*RELEASE_FLAGS, "-fno-strict-aliasing", f"-DCYTHON_SMALL_CODE={COLD}"]
 MYPYC_FLAGS = [*RELEASE_FLAGS, "-fvisibility=hidden"]
 INNER_LOOPS = {
@@ -169,57 +172,88 @@ def is_newer_than(target: Path, sources: Iterable[Path]) -> bool:
     return target.exists() and all(source.stat().st_mtime <= target.stat().st_mtime for source in sources)
 
 
-def group_by_declarations(sources: list[str]) -> dict[str, list[str]]:
-    """Group Cython sources by a `.pxd` that they all cimport, choosing those that save the most parsing."""
+def find_declarations(sources: list[str]) -> dict[str, set[str]]:
+    """Return the files that each Cython source, and each `.pxd`, cimports directly or indirectly."""
     from Cython.Build.Dependencies import create_dependency_tree
 
+    # For each cimported name in each file, Cython would search every directory of sys.path. `cythonize` uses this too.
     tree = create_dependency_tree()
-    needs = {
-        str(path): {os.path.relpath(needed) for needed in tree.all_dependencies(str(path))}
-        for path in [*sources, *sorted(CORE.rglob("*.pxd"))]
-    }
-    cost = {pxd: sum(map(os.path.getsize, needed)) for pxd, needed in needs.items() if pxd.endswith(".pxd")}
-
-    def users(pxd: str) -> list[str]:
-        return [pyx for pyx in sources if pxd in needs[pyx] and pyx.replace(".pyx", ".pxd") not in needs[pxd]]
-
-    groups = {}
-    while len(users(best := max(cost, key=lambda pxd: (len(users(pxd)) - 1) * cost[pxd]))) > CPUS:
-        groups[best] = users(best)
-        sources = [pyx for pyx in sources if pyx not in groups[best]]
-    return groups
+    known = {module_name(path): str(path) for path in CORE.rglob("*.pxd")}
+    search = functools.cache(lambda name, find=tree.find_pxd: find(name, "setup.py"))
+    tree.find_pxd = lambda name, filename=None: known.get(name) if name.startswith("fastkv.") else search(name)
+    paths = [*sources, *sorted(known.values())]
+    return {path: set(map(os.path.relpath, tree.all_dependencies(path))) for path in paths}
 
 
-def translate_group(pxd: str, sources: list[str], directory: Path) -> None:
-    """Translate sources that all cimport `pxd`, analysing it only once.
+class SharingTranslator:
+    """Translates Cython sources on all CPUs, and analyses the declarations that several of them cimport only once.
 
-    Cython would spend half of its time on analysing the same declarations for each module. A context cannot be used for
+    Cython would spend half of its time on analysing the same `.pxd` files for each module. A context cannot be used for
     two modules, so each gets a copy through fork(). If one fails, `cythonize` tries again and reports the error.
     """
-    from Cython.Compiler import Errors, Main
 
-    def translate(source: str) -> None:
-        output = directory / Path(source).with_suffix(".c")
-        output.parent.mkdir(parents=True, exist_ok=True)
-        options.output_file = str(output)
-        Main.run_pipeline(source, options, module_name(source), context)
+    def __init__(self, needs: dict[str, set[str]], directory: Path) -> None:
+        from Cython.Compiler import Errors, Main
 
-    options = Main.CompilationOptions(
-        compiler_directives=DIRECTIVES, include_path=["."], shared_utility_qualified_name=SHARED_MODULE
-    )
-    Errors.init_thread()
-    context = Main.Context.from_options(options)
-    context.find_module(module_name(pxd))
-    for number, source in enumerate(sources, 1):
-        wait_for_children(at_most=CPUS - 1)
-        print(f"[{number}/{len(sources)}] Cythonizing {source}", flush=True)
-        multiprocessing.get_context("fork").Process(target=translate, args=(source,)).start()
+        Errors.init_thread()
+        self._needs, self._directory, self._run_pipeline = needs, directory, Main.run_pipeline
+        self._options = Main.CompilationOptions(
+            compiler_directives=DIRECTIVES, include_path=["."], shared_utility_qualified_name=SHARED_MODULE
+        )
+        self._context = Main.Context.from_options(self._options)
+        self._processes = multiprocessing.get_context("fork")
+        self._cpus, self._started = self._processes.Semaphore(CPUS), self._processes.Value("i")
+        self._size = functools.cache(os.path.getsize)
+        self._sources = [path for path in needs if path.endswith(".pyx")]
 
+    def run(self) -> None:
+        """Translate all sources."""
+        self._context.find_module("libc.stdint")    # which initialises the compiler before any fork
+        self._split(self._sources, set())
 
-def wait_for_children(*, at_most: int) -> None:
-    """Wait until no more than this many child processes are running."""
-    while len(running := multiprocessing.active_children()) > at_most:
-        multiprocessing.connection.wait([child.sentinel for child in running])
+    def _split(self, sources: list[str], analysed: set[str]) -> None:
+        """Start a process for each group of sources that share further declarations, and for each other source."""
+        needs = self._needs
+        cost = {pxd: sum(map(self._size, needs[pxd] - analysed)) for pxd in needs if pxd.endswith(".pxd")}
+
+        def users(pxd: str) -> list[str]:
+            return [pyx for pyx in sources if pxd in needs[pyx] and pyx.replace(".pyx", ".pxd") not in needs[pxd]]
+
+        def saving(pxd: str) -> int:
+            return (len(users(pxd)) - 1) * cost[pxd]
+
+        while saving(best := max(cost, key=saving)) > MIN_SAVED_BYTES:
+            group = users(best)
+            self._fork(self._analyse, best, group, analysed | needs[best])
+            sources = [pyx for pyx in sources if pyx not in group]
+        for source in sources:
+            self._fork(self._translate, source)
+        for child in multiprocessing.active_children():
+            child.join()
+
+    def _fork(self, work: Callable[..., None], *arguments: object) -> None:
+        self._cpus.acquire(timeout=60)      # `work` releases it, unless its process is killed
+        self._processes.Process(target=work, args=arguments).start()
+
+    def _analyse(self, pxd: str, sources: list[str], analysed: set[str]) -> None:
+        gc.disable()        # a collection would copy every page that is shared with the parent
+        try:
+            self._context.find_module(module_name(pxd))
+        finally:
+            self._cpus.release()
+        self._split(sources, analysed)
+
+    def _translate(self, source: str) -> None:
+        try:
+            with self._started.get_lock():
+                self._started.value += 1
+                print(f"[{self._started.value}/{len(self._sources)}] Cythonizing {source}", flush=True)
+            output = self._directory / Path(source).with_suffix(".c")
+            output.parent.mkdir(parents=True, exist_ok=True)
+            self._options.output_file = str(output)
+            self._run_pipeline(source, self._options, module_name(source), self._context)
+        finally:
+            self._cpus.release()
 
 
 def translate_with_cython(modules: list[Extension]) -> None:
@@ -229,10 +263,9 @@ def translate_with_cython(modules: list[Extension]) -> None:
     directory = Path(f"build/cython-{MODE}")
     if not is_newer_than(directory, [Path("setup.py")]) and directory.exists():
         shutil.rmtree(directory)        # Cython does not notice changed directives
+    needs = find_declarations([path for module in modules for path in module.sources])
     if not directory.exists():
-        for pxd, sources in group_by_declarations([path for module in modules for path in module.sources]).items():
-            translate_group(pxd, sources, directory)
-        wait_for_children(at_most=0)
+        SharingTranslator(needs, directory).run()
     translated = cythonize(
         modules,
         compiler_directives=DIRECTIVES,
