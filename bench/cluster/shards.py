@@ -134,6 +134,11 @@ def pause(parent: Path, seconds: float) -> Rows:
     yield "split", {"pause, ms": 1000 * longest, "replay, s": moved_at - began_at}
 
 
+def valid_rounds(rounds: list[dict[str, dict[str, float]]]) -> list[dict[str, dict[str, float]]]:
+    """Return the rounds in which the quotas were the limit."""
+    return [rows for rows in rounds if all(row.get("quota used", 1) >= MIN_QUOTA_USE for row in rows.values())]
+
+
 def main() -> int:
     """Print each round, and then the medians."""
     measurements = {each.__name__: each for each in (scaling, independence, pause)}
@@ -153,7 +158,7 @@ def main() -> int:
             rounds.append(dict(measurements[options.what](options.data_dir, options.seconds)))
             for label, row in rounds[-1].items():
                 show(label, row)
-    valid = [rows for rows in rounds if all(row.get("quota used", 1) >= MIN_QUOTA_USE for row in rows.values())]
+    valid = valid_rounds(rounds)
     print(f"\nMedians of {len(valid)} valid rounds" + ", on emulated machines" * (options.what != "pause"))
     for label, row in valid[0].items() if valid else ():
         show(label, {unit: median(rows[label][unit] for rows in valid) for unit in row})

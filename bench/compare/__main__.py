@@ -16,7 +16,8 @@ from bench.compare import h2load, report, wrk
 from bench.compare.baseline import Baseline, BaselineResp
 from bench.compare.etcd import Etcd
 from bench.compare.fastkv import FastKV
-from bench.compare.fastkv_resp import FastKVResp
+from bench.compare.fastkv_etcd import FastKVEtcd
+from bench.compare.fastkv_resp import FastKVResp, FastKVRespLease
 from bench.compare.loads import Data, Load
 from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError, Measurement, System
@@ -25,7 +26,8 @@ from fastkv.chaos.cluster import ClusterError
 from fastkv.chaos.polling import WaitTimeoutError
 
 SYSTEMS: dict[str, type[System]] = {
-    system.name: system for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp)
+    system.name: system
+    for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp, FastKVRespLease, FastKVEtcd)
 }
 BUSY = 0.25
 """The load average per core above which the machine is considered busy."""
@@ -68,7 +70,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
 def missing(systems: list[System], loads: list[Load]) -> list[str]:
     """Return the missing dependencies. The benchmark never installs them."""
     found = [f"{system.name}: {what}" for system in systems if (what := system.missing())]
-    if any(system.name == "etcd" for system in systems) and not all(load.over_http for load in loads):
+    if any(system.name.endswith("etcd") for system in systems) and not all(load.over_http for load in loads):
         found += [f"gRPC load generator: {what}"] if (what := h2load.missing()) else []
     if any(load.over_http for load in loads):
         found += [f"HTTP load generator: {what}"] if (what := wrk.missing()) else []

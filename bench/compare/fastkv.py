@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import ClassVar
 
 from bench.cluster.nodes import Nodes
 from bench.compare import wrk
 from bench.compare.loads import Data, Load
 from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
+from fastkv.chaos.node import Settings
 
 NODES = 3
 
@@ -18,6 +20,7 @@ class FastKV:
     """A three-node cluster on 127.0.0.1 that runs this checkout."""
 
     name = "fastkv"
+    settings: ClassVar[Settings] = {}
 
     def missing(self) -> str | None:
         try:
@@ -34,7 +37,7 @@ class FastKV:
     def start(self, directory: Path, servers: Servers) -> None:
         self._directory = directory
         self._servers = servers
-        self._nodes = Nodes(directory, servers, count=NODES)
+        self._nodes = Nodes(directory, servers, count=NODES, settings=self.settings)
         self._nodes.start()
 
     def fill(self, data: Data) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 from bench.compare import redis_benchmark
 from bench.compare.fastkv import FastKV
 from bench.compare.loads import Data, Load
 from bench.compare.system import Measurement
+from fastkv.chaos.node import Settings
 
 
 class FastKVResp(FastKV):
@@ -28,3 +31,13 @@ class FastKVResp(FastKV):
     @property
     def _port(self) -> int:
         return self._nodes.leader().raft_port
+
+
+class FastKVRespLease(FastKVResp):
+    """The same with lease reads, which a Redis client cannot request by itself."""
+
+    name = "fastkv-resp-lease"
+    settings: ClassVar[Settings] = {"server": {"redis_reads": "lease"}}
+
+    def supports(self, load: Load) -> bool:
+        return load.operation == "lease-get"

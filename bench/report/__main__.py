@@ -1,0 +1,72 @@
+"""Command line of `python -m bench.report`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from bench import report
+from bench.cluster.common import find_valkey
+from bench.report.tables import COMMANDS, LOADS, PAGES, RESULTS, fill_in
+
+BENCHMARKS = {
+    "compare": "compare --systems etcd,fastkv-etcd,redis,fastkv-resp,fastkv-resp-lease,fastkv --seconds 1 --rounds 5 "
+    f"--loads {','.join(sorted(LOADS))},lease-get-c1,http-get-c64,http-put-c64 --valkey {{valkey}}",
+    "commands": f"cluster.redis_commands --commands {','.join(COMMANDS)} --variants many,many-pipelined "
+    "--valkey {valkey}",
+    "cpu": f"cluster.redis_cpu --commands {','.join(COMMANDS)} --rounds 5 --valkey {{valkey}}",
+    "distance": "cluster.redis_latency --rounds 1",
+    "queues": "cluster.queues --jobs 1500 --valkey {valkey}",
+    "etcd": "etcd_api --loads list,watch,kubernetes",
+    "idle": "cluster.idle --seconds 10",
+    "scaling": "cluster.shards scaling --rounds 3",
+    "independence": "cluster.shards independence --rounds 3",
+    "pause": "cluster.shards pause --rounds 3",
+    "encryption": "cluster.encryption",
+    "failover": "cluster.failover --rounds 10",
+    "backup": "cluster.backup --rounds 1",
+    "import": "cluster.redis_import --rounds 1 --only replica --valkey {valkey}",
+}
+"""The arguments of `python -m bench.…`. Reads are sorted first, because a burst of writes slows those of etcd."""
+
+
+def measure(name: str, options: argparse.Namespace) -> Any:
+    """Run a benchmark, and return its results with four significant digits. Exit if it fails."""
+    output = options.data_dir / f"{name}.json"
+    if not output.exists():
+        arguments = shlex.split("bench." + BENCHMARKS[name].format(valkey=shlex.quote(options.valkey)))
+        print("==", *arguments, flush=True)
+        command = [sys.executable, "-m", *arguments, f"--data-dir={options.data_dir}", f"--output={output}"]
+        if subprocess.run(command, check=False).returncode:
+            output.unlink(missing_ok=True)
+            sys.exit(f"{arguments[0]} has failed. Fix the cause, and continue with --resume")
+    results = json.loads(output.read_text(), parse_float=lambda text: float(f"{float(text):.4g}"))
+    del results["rounds" if name == "compare" else "machine"]       # its rows summarise them, and it has the machine
+    return results
+
+
+def main() -> None:
+    """Measure, and update the pages."""
+    parser = argparse.ArgumentParser(prog="python -m bench.report", description=report.__doc__)
+    parser.add_argument("--valkey", default="valkey-server", metavar="PROGRAM", help="(default: %(default)s)")
+    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="directory on the disk to measure")
+    parser.add_argument("--resume", action="store_true", help="skip what an interrupted run has measured")
+    parser.add_argument("--tables-only", action="store_true", help="write the tables from the recorded results")
+    options = parser.parse_args()
+    if not options.tables_only:
+        options.valkey = find_valkey(parser, options.valkey)
+        for name in () if options.resume else BENCHMARKS:
+            (options.data_dir / f"{name}.json").unlink(missing_ok=True)
+        lines = [f'"{name}": {json.dumps(measure(name, options))}' for name in BENCHMARKS]
+        RESULTS.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    for page in PAGES:
+        page.write_text(fill_in(page.read_text(), json.loads(RESULTS.read_text())))
+
+
+if __name__ == "__main__":
+    main()

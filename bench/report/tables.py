@@ -1,0 +1,169 @@
+"""The tables of figures. A page marks each with `<!-- generated: NAME -->` and `<!-- end -->`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from operator import truediv
+from pathlib import Path
+from statistics import mean, median
+from typing import Any
+
+from bench.cluster.shards import valid_rounds
+
+ROOT = Path(__file__).parents[2]
+RESULTS = ROOT / "bench" / "results.json"
+PAGES = (ROOT / "README.md", ROOT / "docs" / "performance.md")
+BLOCK = re.compile(r"(<!-- generated: (\w+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
+LOADS = {
+    f"{operation}-{clients}": f"{name}, {described}"
+    for operation, name in (("put", "Writes"), ("get", "Reads"))
+    for clients, described in (("c1", "1 connection"), ("c64", "64 connections"), ("c64x16", "64 × 16 in flight"))
+}
+SYSTEMS = {
+    "fastkv-resp": "fastkv, `redis-benchmark`", "redis": "Valkey, `redis-benchmark`",
+    "fastkv-etcd": "fastkv, gRPC by `h2load`", "etcd": "etcd, gRPC by `h2load`",
+}  # fmt: skip
+COMMANDS = ("hset", "lpush", "brpop", "zadd", "xadd")
+
+Results = dict[str, Any]
+Rows = Iterator[Sequence[str | float]]
+"""The headings, and then the rows."""
+
+
+def figure(value: float) -> str:
+    """Format a number with two significant digits, which is all that the noise allows."""
+    rounded = float(f"{value:.2g}")
+    return f"{rounded:,.0f}" if rounded >= 10 or not rounded else f"{rounded:#.2g}"
+
+
+def _compared(results: Results, load: str, system: str, field: str = "throughput") -> float:
+    (row,) = (row for row in results["compare"]["rows"] if (row["load"], row["system"]) == (load, system))
+    return float(row[field])
+
+
+def _of_shards(benchmark: Results, label: str, unit: str) -> list[float]:
+    return [rows[label][unit] for rows in valid_rounds(benchmark["rounds"])]
+
+
+def _throughput(results: Results) -> Rows:
+    yield "Operations per second", *SYSTEMS.values()
+    for load, label in LOADS.items():
+        yield label, *(_compared(results, load, system) for system in SYSTEMS)
+    for count in 1, 2, 4:
+        rate = median(_of_shards(results["scaling"], f"{count} shards", "writes/s"))
+        yield f"Writes, {count} throttled shard{'s' * (count > 1)}", rate, "", "", ""
+
+
+def _setup(results: Results) -> Rows:
+    machine, versions = results["compare"]["machine"], results["compare"]["versions"]
+    yield "CPU", "Cores", "Sync of 4 KiB, µs", "Python", "fastkv", "Valkey", "etcd"
+    hardware = machine["processor"], str(machine["cores"]), machine["fdatasync_4k_us"]["p50"]
+    yield *hardware, machine["python"], versions["fastkv"], versions["redis"], versions["etcd"]
+
+
+def _latency(results: Results) -> Rows:
+    yield "p99 latency, ms", *SYSTEMS.values()
+    for load, label in LOADS.items():
+        yield label, *(_compared(results, load, system, "p99_us") / 1000 for system in SYSTEMS)
+
+
+def _apis(results: Results) -> Rows:
+    yield "Operations per second", "Writes", "Reads"
+    for clients in "c1", "c64", "c64x16":
+        label = LOADS[f"put-{clients}"].replace("Writes", "Binary protocol, `fastkv bench`")
+        yield label, *(_compared(results, f"{operation}-{clients}", "fastkv") for operation in ("put", "get"))
+    for system, label in ("fastkv", "HTTP"), ("etcd", "etcd's own JSON gateway"):
+        rates = (_compared(results, f"http-{operation}-c64", system) for operation in ("put", "get"))
+        yield f"{label}, `wrk`, 64 connections", *rates
+
+
+def _leases(results: Results) -> Rows:
+    yield "Lease reads, 1 connection", "Per second"
+    yield "`redis-benchmark`", _compared(results, "lease-get-c1", "fastkv-resp-lease")
+    yield "`fastkv bench`", _compared(results, "lease-get-c1", "fastkv")
+
+
+def _commands(results: Results) -> Rows:
+    yield "Command", "Per second", "÷ Valkey", "With `-P 16`", "÷ Valkey", "Leader's CPU, µs", "÷ Valkey"
+    for name in COMMANDS:
+        columns = [results["commands"]["rates"][variant][name] for variant in ("many", "many-pipelined")]
+        columns.append({system: [loop for loop, _ in rounds] for system, rounds in results["cpu"][name].items()})
+        pairs = [(each["fastkv"], list(map(truediv, each["fastkv"], each["valkey"]))) for each in columns]
+        yield name.upper(), *(median(rounds) for pair in pairs for rounds in pair)
+
+
+def _queues(results: Results) -> Rows:
+    yield "Jobs per second", "fastkv", "Valkey", "Ratio"
+    for library in "Celery", "BullMQ":
+        for phase in "enqueue", "process":
+            rounds = results["queues"][library.lower()]
+            ours, theirs = (median(each[phase] for each in rounds[system]) for system in ("fastkv", "valkey"))
+            yield f"{library}, {phase}", ours, theirs, ours / theirs
+
+
+def _etcd(results: Results) -> Rows:
+    yield "Load", "fastkv", "etcd"
+    for load in results["etcd"]["loads"]:
+        yield f"{load['load'].capitalize()}: {load['unit']}", *map(median, load["rounds"].values())
+    yield "Idle leader: % of a core", *(100 * results["idle"][name]["the leader"] for name in ("3 nodes", "etcd"))
+
+
+def _shards(results: Results) -> Rows:
+    counts = "2", "4", "16"
+    yield "Shards", *counts
+    for unit, label in ("µs/write", "CPU µs per write"), ("their requests/s", "Their requests per second"):
+        for state in "idle", "saturated":
+            rounds = (_of_shards(results["independence"], f"{count} shards, others {state}", unit) for count in counts)
+            yield f"{label}, others {state}", *map(median, rounds)
+
+
+def _overhead(results: Results) -> Rows:
+    rates = [results["encryption"]["throughput"][operation] for operation in ("put", "get")]
+    yield "Share of the rate that remains", "Writes", "Reads"
+    for label, on, off in ("Authentication", "authenticated", "peer TLS"), ("With TLS too", "encrypted", "open"):
+        yield label, *(median(map(truediv, each[on], each[off])) for each in rates)
+
+
+def _pauses(results: Results) -> Rows:
+    gaps = [each["gap_ms"] for each in results["failover"]["rounds"]]
+    splits = _of_shards(results["pause"], "split", "pause, ms")
+    yield "Writes pause, ms", "Median", "Longest"
+    yield f"{len(gaps)} kills of the leader", median(gaps), max(gaps)
+    yield f"{len(splits)} splits of a shard", median(splits), max(splits)
+
+
+def _distance(results: Results) -> Rows:
+    yield "Write", "Mean latency, ms"
+    for name in "HSET", "put":
+        yield name, mean(results["distance"]["times"][f"{name}, alone"])
+
+
+def _transfers(results: Results) -> Rows:
+    (backup,), (imported,) = results["backup"]["rounds"], results["import"]["rounds"]
+    yield "A million keys", "Result"
+    yield f"Backup of {figure(backup['megabytes'])} MB, s", backup["seconds"]
+    yield "Share of the write rate that remains meanwhile", backup["busy_throughput"] / backup["quiet_throughput"]
+    yield "Restore, s", results["backup"]["restore_seconds"]
+    yield "Import of small hashes from Valkey, keys per second", imported["replica"]["keys_per_s"]
+    yield "Pause of its writers at the cutover, ms", imported["replica"]["paused_ms"]
+
+
+TABLES: dict[str, Callable[[Results], Rows]] = {
+    table.__name__[1:]: table
+    for table in (
+        _throughput, _setup, _latency, _apis, _leases, _commands, _queues, _etcd, _shards, _overhead, _pauses,
+        _distance, _transfers,
+    )
+}  # fmt: skip
+
+
+def fill_in(page: str, results: Results) -> str:
+    """Return a page in which each marked table shows these results."""
+
+    def table(block: re.Match[str]) -> str:
+        rows = [[cell if isinstance(cell, str) else figure(cell) for cell in row] for row in TABLES[block[2]](results)]
+        headings, *lines = (f"| {' | '.join(row)} |" for row in rows)
+        return "\n".join([block[1], headings, "|---|" + "---:|" * (len(rows[0]) - 1), *lines, "\n"])
+
+    return BLOCK.sub(table, page)
