@@ -69,6 +69,7 @@ LONG_ONLY = {
     "deploy/test_docker_doc.py",
     "deploy/test_docker_operations.py",
     "deploy/test_docker_postgres.py",
+    "deploy/test_engine.py",
     "deploy/test_three_machines.py",
     "e2e/test_bounded_memory.py",       # each case writes gigabytes
 }

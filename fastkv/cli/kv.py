@@ -347,7 +347,7 @@ def append(key: str, value: str, ttl_s: float | None, endpoints: str, timeout_s:
 
     \b
     Example:
-      fastkv append notes "one more line\\n"
+      fastkv append notes ", and one more thing"
       fastkv append journal - < today.txt
     """
     name, data = argument_bytes(key), value_bytes(value)

@@ -184,7 +184,7 @@ revision_option = click.option(
     "--revision",
     type=click.IntRange(min=1, max=(1 << 64) - 1),
     metavar="N",
-    help="Read at this past revision, which must still be in the history (the last few minutes).",
+    help="Read at this past revision, which must still be in the history.",
 )
 ttl_option = click.option(
     "--ttl",

@@ -1,4 +1,4 @@
-"""A node's memory budget, and the share of it that each part may use (docs/capacity.md).
+"""A node's memory budget, and the share of it that each part may use (docs/architecture/accounting.md).
 
 The default budget is the machine's RAM, the limit of the node's cgroup, or what its rlimits allow, whichever is lowest.
 Most parts reach their usual size at 2 GiB, and do not grow beyond it.

@@ -1,4 +1,7 @@
-"""All settings of a node, with units, defaults and bounds. They are frozen: a running node is never reconfigured.
+"""All settings of a node, with units, defaults and bounds.
+
+These objects are frozen, and keep the values with which the node started. A few settings can change while it runs;
+`fastkv.service.diagnostics.live_settings` lists them and holds their current values.
 
 Each setting that can appear in the file has a `Rule` (see `parsers`) with its allowed values and its description. The
 loader, the error messages and docs/configuration.md all use that rule, so they cannot disagree.
@@ -75,11 +78,7 @@ class ClusterSettings:
 
     name: str = setting(
         "fastkv",
-        Rule(
-            str,
-            "The cluster name. A node rejects peers, clients and data directories that belong to another cluster.",
-            read=read_verbatim,
-        ),
+        Rule(str, "A node rejects peers, clients and data directories with another cluster name.", read=read_verbatim),
     )
     bootstrap_id: str = setting(
         "node-1",
@@ -89,15 +88,12 @@ class ClusterSettings:
         False,
         Rule(
             bool,
-            "Whether a node with an empty data directory waits to be added to an existing cluster instead of "
-            "bootstrapping one from `cluster.nodes`. Also `--join`, `KV_JOIN`.",
+            "Whether an empty node waits to be [added](operations.md#add-a-node) instead of bootstrapping a cluster.",
         ),
     )
     protocol_version: int = integer(
         PROTOCOL_VERSION, "version", OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION,
-        "The newest protocol version that this node uses. While any node is pinned to the previous release's version, "
-        "the cluster stays on it and can be rolled back to that release ([upgrades](upgrades.md)). Also "
-        "`--protocol-version`, `KV_PROTOCOL_VERSION`.",
+        "The newest protocol version that this node uses. Pin it to keep a [rollback](upgrades.md) possible.",
     )
     data_dir: Path = Path("data")
     """The parent of the data directories: each node uses `data_dir`/`node_id`."""
@@ -125,7 +121,7 @@ def _read_advertised_address(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ServerSettings:
-    """The address and ports that this node listens on. After loading, these are the effective values."""
+    """This node's addresses and ports, and the options of its APIs. After loading, these are the effective values."""
 
     host: str = setting(
         "127.0.0.1",
@@ -136,29 +132,20 @@ class ServerSettings:
             read=read_host,
         ),
     )
-    raft_port: int = integer(
-        9001, "port", 1, 65_535,
-        "The binary protocol port to listen on, if it differs from the advertised port. Default: the port of the "
-        "node's address.",
-    )
-    http_port: int = integer(
-        8081, "port", 1, 65_535, "The HTTP port to listen on, if it differs from the advertised port."
-    )
+    raft_port: int = integer(9001, "port", 1, 65_535, "The binary protocol port. Default: that of the node's address.")
+    http_port: int = integer(8081, "port", 1, 65_535, "The HTTP port. Default: that of the node's address.")
     redis_port: int = integer(
-        0, "port", 0, 65_535,
-        "An additional port for Redis clients, such as 6379. The binary protocol port also serves them. 0: none.",
+        0, "port", 0, 65_535, "An additional port for Redis clients. The binary protocol port also serves them."
     )
     sentinel_port: int = integer(
         0, "port", 0, 65_535,
-        "An additional port on which the node identifies itself as a Redis Sentinel, such as 26379. "
-        "StackExchange.Redis [needs it](redis-failover.md#sentinel). 0: none.",
+        "The port on which the node identifies itself as a [Sentinel](redis-failover.md#sentinel).",
     )
     sentinel_advertise_address: str = setting(
         AUTO,
         Rule(
             str,
-            "The `HOST:PORT` at which the other sentinels list this node's Sentinel port. Set it if the port is "
-            "mapped. `auto`: the host of `redis_advertise_address`, and `sentinel_port`.",
+            "The `HOST:PORT` of this sentinel. `auto`: the host of `redis_advertise_address`, and `sentinel_port`.",
             read=_read_advertised_address,
         ),
     )
@@ -166,67 +153,55 @@ class ServerSettings:
         True,
         Rule(
             bool,
-            "Present the nodes other than Sentinel's master as [replicas](redis-failover.md#roles). If false, Sentinel "
-            "lists none, and ROLE and INFO report every node as a master. Use the same value on all nodes.",
+            "Whether the nodes other than Sentinel's master appear as [replicas](redis-failover.md#roles). Use the "
+            "same value on all nodes.",
         ),
     )
     redis_advertise_address: str = setting(
         AUTO,
         Rule(
             str,
-            "The `HOST:PORT` that Sentinel [announces](redis-failover.md#advertised-addresses) for this node. Set it "
-            "if the port is mapped. `auto`: the node's binary protocol address.",
+            "The `HOST:PORT` that Sentinel announces for this node. `auto`: its binary protocol address.",
             read=_read_advertised_address,
         ),
     )
     redis_cluster_port: int = integer(
-        0, "port", 0, 65_535,
-        "An additional port for [Redis Cluster clients](redis-failover.md#redis-cluster-clients), such as 7000. They "
-        "see one shard with all nodes. 0: none.",
+        0, "port", 0, 65_535, "The port for [Redis Cluster clients](redis-failover.md#redis-cluster-clients)."
     )
     redis_cluster_advertise_address: str = setting(
         AUTO,
         Rule(
             str,
-            "The `HOST:PORT` that the Redis Cluster protocol announces for this node. Set it if the port is mapped. "
-            "`auto`: the host of the node's binary protocol address, and `redis_cluster_port`.",
+            "The `HOST:PORT` announced to Redis Cluster clients. `auto`: the node's host, and `redis_cluster_port`.",
             read=_read_advertised_address,
         ),
     )
     redis_cluster_redirect_s: int = integer(
-        10, "s", 0, 3600,
-        "The longest time for which a stopping node [redirects](redis-failover.md#redis-cluster-clients) its Redis "
-        "Cluster clients to the next primary. 0: it only closes their connections.",
+        10, "s", 0, 3600, "The longest time for which a stopping node redirects Redis Cluster clients."
     )
-    etcd_port: int = integer(
-        0, "port", 0, 65_535, "The port for [etcd clients](etcd.md), such as 2379: gRPC and the JSON gateway. 0: none."
-    )
+    etcd_port: int = integer(0, "port", 0, 65_535, "The port for [etcd clients](etcd.md).")
     etcd_advertise_url: str = setting(
         AUTO,
         Rule(
             str,
-            "The URL of this node in etcd's member list, such as `https://kv1.example.com:2379`. Set it if the port is "
-            "mapped. `auto`: the host of the node's HTTP address, and `etcd_port`.",
+            "This node's URL in etcd's member list. `auto`: its HTTP host, and `etcd_port`.",
             read=_read_advertised_url,
         ),
     )
     tcp_keepalive_s: int = integer(
         30, "s", 0, 32_767,
-        "How long a connection may be silent before the node probes it. If the client's machine answers no probe for "
-        "as long again, the connection is closed, which cancels its blocked command. 0: no probes.",
+        "How long a connection may be silent before the node probes it. After as long again without an answer, it is "
+        "closed. 0: no probes.",
     )
     redis_timeout_s: int = integer(
-        0, "s", 0, MAX_REDIS_TIMEOUT_S,
-        "How long a Redis client may be idle before the node closes its connection, like `timeout` in Redis. "
-        "Subscribers and clients that wait for a command are not idle. 0: no limit.",
+        0, "s", 0, MAX_REDIS_TIMEOUT_S, "How long a Redis client may be [idle](capacity.md#connections). 0: no limit."
     )
     redis_reads: str = setting(
         "linearizable",
         Rule(
             str,
-            "The read consistency of Redis clients until they send READONLY or READWRITE. A stale read is served from "
-            "this node's state and may miss writes from other connections. With lease, the leader answers without "
-            "asking the followers, which relies on clocks, like raft.reads.",
+            "The default consistency for Redis clients. [Lease reads](redis.md#lease-reads) rely on clocks, and "
+            "[stale reads](redis.md#stale-reads) may miss writes.",
             choices=("linearizable", "lease", "stale"),
         ),
     )
@@ -234,8 +209,7 @@ class ServerSettings:
         REDIS_VERSION,
         Rule(
             str,
-            "The version of Redis that INFO, HELLO and scripts report; 7.4 and 7.0 are short for the two. Some "
-            "libraries choose their commands by it. The node's commands and replies are the same with either.",
+            "The Redis version that the node reports. It changes no command.",
             choices=(REDIS_VERSION, "7.0.15"),
             aliases={"7.4": REDIS_VERSION, "7.0": "7.0.15"},
         ),
@@ -253,8 +227,8 @@ class ServerSettings:
         False,
         Rule(
             bool,
-            "Return the elements that LPOP, RPOP, LMPOP and their blocking forms have popped for this node's clients "
-            "to their list, if the node fails before it has delivered them. An element may then be delivered twice.",
+            "Whether to [return popped elements](job-queues.md#pop-recovery) to their list if the node fails before "
+            "delivering them. An element may then be delivered twice.",
         ),
     )
 
@@ -264,25 +238,20 @@ class RaftSettings:
     """Raft timing and flow control."""
 
     election_timeout_ms: int = integer(
-        100, "ms", 15, 600_000,
-        "How long a follower waits for a leader before it starts an election. Each wait is randomized between one and "
-        "two times this value. At least 3 × heartbeat_timeout_ms.",
+        100, "ms", 15, 600_000, "A follower without a leader starts an election after one to two times this long."
     )
     heartbeat_timeout_ms: int = integer(25, "ms", 5, 200_000, "The interval between the leader's heartbeats.")
     max_append_bytes: int = integer(
         1 * MIB, "bytes", 4 * KIB, 8 * MIB, "The maximum size of the entries in one message."
     )
     max_append_entries: int = integer(16_384, "entries", 1, 1_000_000, "The maximum number of entries in one message.")
-    max_inflight_bytes: int = integer(
-        8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The maximum data in flight to one follower before the leader waits."
-    )
+    max_inflight_bytes: int = integer(8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The maximum data in flight to one follower.")
     max_uncommitted_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 4 * GIB,
         "The maximum size of uncommitted entries. Beyond it, writes are rejected as OVERLOADED.",
     )
     log_memory_bytes: int = integer(
-        64 * MIB, "bytes", 1 * MIB, 16 * GIB,
-        "The amount of log kept in memory for lagging followers. Older entries are read from disk.",
+        64 * MIB, "bytes", 1 * MIB, 16 * GIB, "The amount of log kept in memory for lagging followers."
     )
     snapshot_log_bytes: int = integer(
         256 * MIB, "bytes", 64 * KIB, 1024 * GIB,
@@ -293,20 +262,17 @@ class RaftSettings:
         256 * KIB, "bytes", 4 * KIB, 8 * MIB, "The amount of snapshot data in one message."
     )
     snapshot_window_bytes: int = integer(
-        2 * MIB, "bytes", 4 * KIB, 256 * MIB, "The maximum snapshot data in flight to a node that is fetching one."
+        2 * MIB, "bytes", 4 * KIB, 256 * MIB, "The maximum snapshot data in flight to one node."
     )
     snapshot_timeout_ms: int = integer(
-        1000, "ms", 10, 600_000,
-        "How long a node that is fetching a snapshot waits for a response before it tries another member.",
+        1000, "ms", 10, 600_000, "How long a node waits for snapshot data before it tries another member."
     )
     reads: str = setting(
         "read-index",
         Rule(
             str,
-            "How linearizable reads are confirmed: by a round of messages (ReadIndex), or by the leader lease, which "
-            "saves that round trip for reads on the leader. ReadIndex makes no assumptions about clocks. The lease "
-            "requires clock rates within 10 % of each other and clocks that never pause, so do not use it on virtual "
-            "machines that are paused or live-migrated.",
+            "How [linearizable reads](concepts.md#read-consistency) are confirmed. `lease` saves a round trip, but is "
+            "unsafe if machines are paused or live-migrated, or clock rates differ by over 10 %.",
             choices=("read-index", "lease"),
         ),
     )
@@ -314,9 +280,8 @@ class RaftSettings:
         True,
         Rule(
             bool,
-            "Whether a follower that the majority does not need receives its entries in batches, five "
-            "times per heartbeat interval, or once if writes are sparse or the CPUs are contended. This saves CPU and "
-            "disk syncs. If another node stalls, requests wait for up to two fifths of that interval.",
+            "Whether followers that the majority does not need receive entries in batches, which saves CPU and disk "
+            "syncs. If another node stalls, requests wait for up to two fifths of a heartbeat interval.",
         ),
     )
 
@@ -332,22 +297,16 @@ class PostgresSettings:
 
     host: str = setting("localhost", Rule(str, "The server's host name, address or socket directory."))
     port: int = integer(5432, "port", 1, 65_535, "The server's port.")
-    database: str = setting("fastkv", Rule(str, "The database. It must exist and have the encoding UTF8."))
-    user: str = setting(
-        "fastkv",
-        Rule(str, "The role to log in as. It must own the schema, or be allowed to create it."),
-    )
+    database: str = setting("fastkv", Rule(str, "The database."))
+    user: str = setting("fastkv", Rule(str, "The role to log in as."))
     password_file: str = optional_path(
-        "A file that contains the role's password. `off`: use `KV_DB_PASSWORD` or libpq's sources, such as "
-        "`~/.pgpass`.",
-        secret=True,
+        "A file with the password. `off`: use `KV_DB_PASSWORD` or libpq's sources.", secret=True
     )
     ssl_mode: str = setting(
         AUTO,
         Rule(
             str,
-            "Whether the connection is encrypted and the server's certificate is verified. `auto`: as `PGSSLMODE` or "
-            "libpq's other settings specify, otherwise `prefer`.",
+            "libpq's `sslmode`. `auto`: as libpq is configured, otherwise `prefer`.",
             choices=(AUTO, "disable", "allow", "prefer", "require", "verify-ca", "verify-full"),
         ),
     )
@@ -355,8 +314,8 @@ class PostgresSettings:
         AUTO,
         Rule(
             str,
-            "The schema that this node uses exclusively. `auto`: the node ID, with every character other than letters "
-            "and digits replaced by `_`, and with `fastkv_` in front if it would start with the reserved `pg_`.",
+            "This node's own schema. `auto`: the node ID in lower case, with `_` for punctuation, and `fastkv_` "
+            "before a leading `pg_`.",
         ),
     )
     password: str = field(default="", repr=False)
@@ -383,21 +342,19 @@ class StorageSettings:
         "lmdb",
         Rule(
             str,
-            "Where checkpoints are written: to the LMDB file in the data directory, or first to PostgreSQL and then to "
-            "that file ([PostgreSQL](postgres.md)).",
+            "`postgres` also mirrors the store to [PostgreSQL](postgres.md).",
             choices=("lmdb", "postgres"),
             aliases={"postgresql": "postgres"},
         ),
     )
     segment_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "The size of one write-ahead log file under load; a multiple of 4096. A quiet log uses files of 4 MiB.",
+        "The size of one write-ahead log file under load; a multiple of 4096.",
         multiple=4096,
     )
     reserve_bytes: int = integer(
         0, "bytes", 0, 1024 * GIB,
-        "The disk space that is kept for deleting data. Once only this is left, writes that add data are "
-        "[refused](capacity.md#a-full-disk). 0: a sixteenth of the disk, from 48 to 256 MiB.",
+        "The space kept for deletions on a [full disk](capacity.md#a-full-disk). 0: derived from the disk's size.",
     )
     auto_defrag: bool = setting(
         True,
@@ -405,34 +362,26 @@ class StorageSettings:
     )
     memtable_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
-        "A checkpoint starts when this much data has changed since the last one. For a store with several million "
-        "keys, the threshold grows to at most this value per 500,000 keys, capped at 1/20 of a memory budget of "
-        "4 GiB or more.",
+        "A checkpoint starts when this much data has changed. With millions of keys, the threshold can "
+        "grow to this value per 500,000 keys, up to 1/20 of a memory budget of 4 GiB or more.",
     )
     cache_bytes: int = integer(
         0, "bytes", 0, 64 * GIB,
-        "The maximum memory for the record cache, which avoids lookups in the store file. 0: a share of the memory "
-        "budget; less than 32 KiB: no cache.",
+        "The size of the record cache. 0: a share of the memory budget; less than 32 KiB: no cache.",
     )
-    checkpoint_age_s: int = integer(
-        30, "s", 1, 86_400,
-        "A checkpoint starts when the oldest change in the memtable is this old. With PostgreSQL, a small checkpoint "
-        "starts after half a second.",
-    )
+    checkpoint_age_s: int = integer(30, "s", 1, 86_400, "A checkpoint starts at the latest when a change is this old.")
     checkpoint_wal_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 64 * GIB,
-        "A checkpoint starts when a restart would replay this much log. For a store with several million keys, the "
-        "threshold is at least that of the memtable.",
+        "A checkpoint starts when a restart would replay this much log. With millions of keys, the threshold can "
+        "grow.",
     )
     lmdb_map_bytes: int = integer(
         64 * GIB, "bytes", 16 * MIB, 16_384 * GIB,
-        "The address space reserved for the LMDB file; it uses neither memory nor disk. It doubles when the store "
-        "outgrows it.",
+        "The store's initial address space, which uses neither memory nor disk.",
     )
     verify_bytes: int = integer(
         256 * MIB, "bytes", 0, 16_384 * GIB,
-        "The largest store whose entire content is verified against its hash at startup. For a larger store, startup "
-        "checks only the tree pages; `fastkv check` reads everything.",
+        "The largest store whose contents are verified at startup. Beyond it, only the structure is.",
     )
     postgres: PostgresSettings = field(default_factory=PostgresSettings)
 
@@ -443,28 +392,16 @@ class Limits:
 
     memory_bytes: int = integer(
         0, "bytes", 0, 16_384 * GIB,
-        "The node's [memory budget](capacity.md#memory). Below 2 GiB, it lowers the defaults of several sizes. 0: the "
-        "limit of the node's cgroup, or else the machine's memory.",
+        "The node's [memory budget](capacity.md#memory). 0: derived from the machine, the cgroup and `ulimit`.",
     )
     request_memory_bytes: int = integer(
-        1 * GIB, "bytes", 64 * MIB, 4 * GIB,
-        "The memory that one request may use on each node ([limits](limits.md)). The default is at most a quarter of "
-        "the memory budget. The cluster uses the lowest value among its members.",
+        1 * GIB, "bytes", 64 * MIB, 4 * GIB, "The memory that one [request](limits.md) may use on each node."
     )
-    request_duration_ms: int = integer(
-        5000, "ms", 100, 600_000,
-        "How long one request may run ([limits](limits.md)). The cluster uses the lowest value among its members.",
-    )
-    databases: int = integer(
-        16, "databases", 1, 255, "The number of databases. They are numbered from 0, and each has its own keys."
-    )
-    value_bytes: int = integer(
-        64 * MIB, "bytes", 1, 256 * MIB,
-        "The maximum size of a value. The default is lower if the [memory budget](limits.md#small-nodes) or "
-        "[other limits](#constraints-between-settings) require it.",
-    )
+    request_duration_ms: int = integer(5000, "ms", 100, 600_000, "How long one request may run.")
+    databases: int = integer(16, "databases", 1, 255, "The number of databases.")
+    value_bytes: int = integer(64 * MIB, "bytes", 1, 256 * MIB, "The maximum size of a value.")
     client_frame_bytes: int = integer(
-        128 * MIB, "bytes", 64 * KIB, 512 * MIB, "The maximum size of a frame from a client."
+        128 * MIB, "bytes", 64 * KIB, 512 * MIB, "The maximum size of a client's frame or Redis command."
     )
     peer_frame_bytes: int = integer(
         512 * MIB, "bytes", 1 * MIB, 1 * GIB,
@@ -476,21 +413,19 @@ class Limits:
     http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 512 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
         16_384, "connections", 8, 1_000_000,
-        "The maximum number of client connections. HTTP, etcd and all other ports together each have this many.",
+        "The maximum number of clients on [each group of ports](capacity.md#connections).",
     )
     output_bytes: int = integer(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "The maximum size of replies buffered for a client that is not reading. Beyond it, the node stops executing "
-        "the client's requests, and closes the connection after 30 s without progress.",
+        "The maximum size of a client's unread replies. Beyond it, its requests wait, and it is disconnected after 30 "
+        "s without progress.",
     )
     request_timeout_ms: int = integer(
         5000, "ms", 100, 600_000,
         "The request timeout. After it, a write fails with OUTCOME_UNKNOWN and a read with TIMEOUT.",
     )
     leader_wait_ms: int = integer(
-        1000, "ms", 0, 600_000,
-        "How long a request waits for a leader before it fails with NO_LEADER. A write waits half as long for a "
-        "store whose checkpoints fail, and then fails with OVERLOADED.",
+        1000, "ms", 0, 600_000, "How long a request waits for a leader before it fails with NO_LEADER."
     )
     scan_page_items: int = integer(1000, "items", 1, 100_000, "The maximum number of items in one page of a scan.")
     scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")
@@ -499,21 +434,14 @@ class Limits:
         "The memory for one etcd Range that is not [streamed](etcd.md#large-ranges). All Range requests together may "
         "use twice as much.",
     )
-    snapshots: int = integer(
-        64, "snapshots", 1, 10_000, "The maximum number of views that open scans may hold. Scans share views."
-    )
-    snapshot_ttl_s: int = integer(
-        30, "s", 1, 3600, "A scan is closed if its next page is not requested within this time."
-    )
+    snapshots: int = integer(64, "snapshots", 1, 10_000, "The maximum number of views that open scans share.")
+    snapshot_ttl_s: int = integer(30, "s", 1, 3600, "How long a scan may pause between pages.")
     user_requests_per_s: int = integer(
-        0, "requests", 0, 1_000_000,
-        "The rate limit per user on this node, if [authentication](security.md#authentication) is enabled. Further "
-        "requests are rejected as OVERLOADED. 0: no limit.",
+        0, "requests", 0, 1_000_000, "The rate limit per authenticated user on this node. 0: no limit."
     )
     user_requests_in_flight: int = integer(
         0, "requests", 0, 1_000_000,
-        "The maximum number of requests in flight per user on this node, excluding watches. Further requests are "
-        "rejected as OVERLOADED. 0: no limit.",
+        "The maximum number of requests in flight per user on this node, excluding watches. 0: no limit.",
     )
     address_requests_per_s: int = integer(
         0, "requests", 0, 1_000_000,
@@ -524,8 +452,7 @@ class Limits:
         0, "requests", 0, 1_000_000, "Like `user_requests_in_flight`, but per client address."
     )
     sessions: int = integer(
-        4096, "sessions", 1, 65_536,
-        "The maximum number of client sessions. The least recently used one is evicted. Each uses up to 16 KiB.",
+        4096, "sessions", 1, 65_536, "The maximum number of client sessions. The least recently used one is evicted."
     )
     watches: int = integer(16_384, "watches", 0, 1_000_000, "The maximum number of watches on one node.")
     watch_bytes: int = integer(
@@ -539,13 +466,12 @@ class Limits:
     )
     tracked_keys: int = integer(
         0, "keys", 0, 2**31 - 1,
-        "The maximum number of keys that a node tracks for the caches of Redis clients. Beyond it, the least recently "
-        "read are invalidated. With 0, only the memory budget limits them.",
+        "The maximum number of keys tracked for [client-side caching](redis.md#client-side-caching). 0: only the "
+        "memory budget limits them.",
     )
     pipeline_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "The maximum size of a Redis client's queued commands. If a client sends more without reading its replies, the "
-        "queued commands [fail](redis.md#pipelines).",
+        "The maximum size of a Redis client's [queued commands](redis.md#pipelines).",
     )
 
     @property
@@ -562,18 +488,13 @@ class HistorySettings:
         64 * MIB, "bytes", 0, 64 * GIB,
         "The maximum size of the history in memory, including previous values. One large revision may exceed it.",
     )
-    age_s: int = integer(
-        600, "s", 1, 86_400 * 30, "How long a change is kept in memory, unless `history.bytes` is reached first."
-    )
+    age_s: int = integer(600, "s", 1, 86_400 * 30, "The maximum age of a change in memory.")
     disk_bytes: int = integer(
         0, "bytes", 0, 1024 * GIB,
         "The maximum size of the history on disk, which survives restarts. 0 keeps none. With `server.etcd_port`, the "
         "default is 2 GiB.",
     )
-    disk_age_s: int = integer(
-        0, "s", 0, 86_400 * 3650,
-        "How long a change is kept on disk, unless `history.disk_bytes` is reached first. 0 means no limit.",
-    )
+    disk_age_s: int = integer(0, "s", 0, 86_400 * 3650, "The maximum age of a change on disk. 0: no limit.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -608,12 +529,7 @@ class SecuritySettings:
     """Protection against exposing an unsecured node."""
 
     insecure: bool = setting(
-        False,
-        Rule(
-            bool,
-            "Must be true to listen on a non-loopback address, unless TLS is required and every client authenticates "
-            "(`auth.enabled`) or presents a certificate (`tls.verify_clients`).",
-        ),
+        False, Rule(bool, "Whether a node that is not [secured](security.md) may listen on a non-loopback address.")
     )
 
 
@@ -636,10 +552,7 @@ class TlsSettings:
         "The CA bundle that verifies node and client certificates. A multi-node cluster requires it or "
         "`tls.peers.ca`."
     )
-    required: bool = setting(
-        True,
-        Rule(bool, "Whether plaintext connections are rejected. Use `false` while migrating a running cluster to TLS."),
-    )
+    required: bool = setting(True, Rule(bool, "Whether plaintext connections are rejected."))
     verify_clients: bool = setting(
         False,
         Rule(bool, "Whether clients must present a certificate signed by `tls.ca`. Health checks are exempt."),
@@ -683,28 +596,16 @@ class AuthSettings:
 class TracingSettings:
     """Request tracing."""
 
-    enabled: bool = setting(
-        False,
-        Rule(
-            bool,
-            "Whether request spans are sent to the OpenTelemetry collector set by the OTEL_* variables. Requires "
-            "fastkv-raft[otel].",
-        ),
-    )
+    enabled: bool = setting(False, Rule(bool, "Whether the node exports [traces](metrics.md#traces)."))
 
 
 @dataclass(frozen=True, slots=True)
 class ConsoleSettings:
     """The web console at `/console`."""
 
-    enabled: bool = setting(True, Rule(bool, "Whether the web console is served at `/console`."))
+    enabled: bool = setting(True, Rule(bool, "Whether the [web console](console.md) is served."))
     writes: bool = setting(
-        False,
-        Rule(
-            bool,
-            "Whether the console can create, edit and delete keys. This setting does not restrict writes through "
-            "`/kv`.",
-        ),
+        False, Rule(bool, "Whether the console can change keys. This does not restrict writes through `/kv`.")
     )
 
 
@@ -713,15 +614,15 @@ class BackupSettings:
     """Log archiving for point-in-time restore, and the backup rate limit."""
 
     archive_dir: str = optional_path(
-        "The directory, preferably on another disk, to which this node archives its log. With the archive and a "
-        "backup, any state since the backup can be restored. Each node uses its own subdirectory. `off`: no archive.",
+        "Where to archive the log for [point-in-time recovery](backup.md#point-in-time-recovery). Each node uses its "
+        "own subdirectory.",
     )
     archive_interval_s: int = integer(
         10, "s", 1, 3600,
         "How often the log is archived. After a data loss, the writes of the last interval may be missing.",
     )
     max_bytes_per_s: int = integer(
-        152 * MIB, "bytes", 1 * MIB, 64 * GIB, "The total rate at which this node sends backups, in bytes per second."
+        152 * MIB, "bytes", 1 * MIB, 64 * GIB, "The total rate at which this node sends backups."
     )
 
 

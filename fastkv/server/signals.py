@@ -1,8 +1,8 @@
 """The signals that trigger a graceful shutdown, and the handling of SIGHUP.
 
 With a terminal, SIGHUP means that the terminal was closed, and the user expects the process to exit. Without one,
-SIGHUP conventionally requests a reload. There is nothing to reload, because logs go to stderr and settings are fixed at
-startup. So the signal is ignored instead of stopping a node by mistake.
+SIGHUP conventionally requests a reload. There is nothing to reload, because logs go to stderr and `fastkv config set`
+changes settings. So the signal is ignored instead of stopping a node by mistake.
 """
 
 from __future__ import annotations

@@ -38,3 +38,13 @@ def test_the_page_names_every_error_that_callers_meet() -> None:
         value = getattr(fastkv, name)
         if isinstance(value, type) and issubclass(value, fastkv.FastKVError):
             assert f"`{name}`" in page or f"`fastkv.{name}`" in page, name
+
+
+def test_each_error_is_listed_under_its_base_class() -> None:
+    rows = re.findall(r"^\| (?:\*\*`(\w+)`\*\*|none) \|.*\|(.*)\|$", PAGE.read_text(), flags=re.MULTILINE)
+    bases = [base for base, _ in rows if base]
+    assert {"NotDone", "RequestError"} <= set(bases)
+    for base, errors in rows:
+        for name in re.findall(r"`([A-Z][a-z]\w+)`", errors):
+            actual = [each for each in bases if issubclass(getattr(fastkv, name), getattr(fastkv, each))]
+            assert actual == ([base] if base else []), name

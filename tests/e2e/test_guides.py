@@ -43,11 +43,23 @@ end
 Job.perform_async
 """,
 }
+FILL_CACHE = """
+import time
+for number in range(40):
+    cache.set(str(number), bytes(100_000))
+while all(cache.get(str(number)) for number in range(40)):
+    time.sleep(0.05)
+assert any(cache.get(str(number)) == bytes(100_000) for number in range(40))
+"""
+
+
+def blocks(page, language):
+    text = (Path(__file__).parents[2] / "docs" / page).read_text()
+    return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
 def code(page, language):
-    text = (Path(__file__).parents[2] / "docs" / page).read_text()
-    return "".join(re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL))
+    return "".join(blocks(page, language))
 
 
 @pytest.fixture
@@ -77,6 +89,16 @@ def test_a_job_runs_with_the_guide_s_user_and_settings(shell, tmp_path, language
     assert count == 3
     assert shell(script, **(provide(packages) if packages else {}))
     assert (tmp_path / "executed").exists()
+
+
+@pytest.mark.parametrize("module", ["django.core.cache", "plain"])
+@pytest.mark.sample
+def test_a_cache_evicts_with_the_guide_s_user_and_settings(shell, tmp_path, module):
+    for name, block in zip(("settings.py", "plain.py"), blocks("cache.md", "python"), strict=True):
+        (tmp_path / name).write_text(block)
+    (tmp_path / "app.py").write_text(f"from {module} import cache{FILL_CACHE}")
+    setup = code("cache.md", "bash").replace("1GiB", "1MiB")
+    assert shell(f"{setup}timeout 120 python app.py", DJANGO_SETTINGS_MODULE="settings")
 
 
 @pytest.mark.needs("rclone")

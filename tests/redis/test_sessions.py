@@ -10,10 +10,6 @@ from typing import Any
 
 import pytest
 from flask import Flask, session
-from flask_session import Session
-from redis import Redis
-from redis.backoff import ExponentialBackoff
-from redis.retry import Retry
 
 from tests.framework.cluster import Cluster, running_cluster
 
@@ -42,7 +38,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 
 def test_sessions_of_flask(cluster: Cluster) -> None:
     app = Flask(__name__)
-    exec(IN_FLASK, {"app": app, "Redis": Redis, "Session": Session})
+    exec(IN_FLASK, {"app": app})
 
     @app.get("/")
     def count() -> str:
@@ -59,7 +55,7 @@ def test_sessions_of_django(cluster: Cluster) -> None:
     import django
     from django.conf import settings
 
-    said: dict[str, Any] = {"Retry": Retry, "ExponentialBackoff": ExponentialBackoff}
+    said: dict[str, Any] = {}
     exec(IN_DJANGO, said)
     settings.configure(CACHES=said["CACHES"], SESSION_ENGINE=said["SESSION_ENGINE"])
     django.setup()

@@ -1,4 +1,4 @@
-"""The frames that docs/protocol.md shows."""
+"""Example frames. Each release's fixtures record them, and docs/protocol.md shows some."""
 
 from __future__ import annotations
 

@@ -34,6 +34,7 @@ from fastkv.wire.client import (
     encode_record,
 )
 from tests import failures_page
+from tests.fixtures.release import frames
 from tests.wire.examples import (
     ANSWER,
     EXAMPLES,
@@ -54,8 +55,14 @@ WRITTEN = [
 
 
 def test_every_example_is_named_once_and_checked() -> None:
-    assert sorted(name for name, _ in WRITTEN) == sorted(EXAMPLES)
-    assert PAGE.count("```hex") == len(WRITTEN)
+    assert {"hello", "put", "get"} <= dict(WRITTEN).keys() <= EXAMPLES.keys()
+    assert PAGE.count("```hex") == len(dict(WRITTEN))
+
+
+@pytest.mark.parametrize("name", sorted(EXAMPLES.keys() - dict(WRITTEN).keys()))
+def test_a_frame_that_the_page_omits_is_encoded_as_recorded(name: str) -> None:
+    assert frames("0.4.0")[name].hex(" ") == EXAMPLES[name].hex(" ")
+    assert len(FrameReader(4096).feed(EXAMPLES[name])) == 1
 
 
 @pytest.mark.parametrize(("name", "written"), WRITTEN, ids=[name for name, _ in WRITTEN])
@@ -66,7 +73,7 @@ def test_example_is_what_the_code_sends(name: str, written: bytes) -> None:
 
 def test_byte_counts_in_comments_are_correct() -> None:
     counted = re.findall(r"^```hex (\S+)\n.*# (\d+) bytes", PAGE, re.MULTILINE)
-    assert len(counted) > len(EXAMPLES) / 2
+    assert len(counted) == len(WRITTEN)
     assert {name: int(nbytes) for name, nbytes in counted}.items() <= {
         name: len(frame) - 16 for name, frame in EXAMPLES.items()
     }.items()
@@ -85,7 +92,7 @@ def rows(heading: str) -> dict[str, int]:
     table = re.search(rf"^\| {heading} \|.*\n\|[-|]+\|\n((?:\|.*\n)+)", PAGE, re.MULTILINE)
     assert table, heading
     cells = [[cell.strip() for cell in row.split("|")[1:3]] for row in table[1].splitlines()]
-    return {name: int(number, 0) for name, number in cells}
+    return {name.removeprefix("[").partition("]")[0]: int(number, 0) for name, number in cells}
 
 
 def members(enum: type[IntEnum]) -> dict[str, int]:

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from fastkv.cli.docgen.model import Command, Option, Paragraph, is_example
 
-SHARED_BY = 4
-"""An option is described once, under "Shared options", if at least this many commands define it identically."""
+SHARED_BY = 5
+"""An option is described under "Shared options" if at least this many commands define it identically."""
+LINKED_FROM = 3
+"""A section links to another command if that describes at least this many of its options. Fewer are repeated."""
+WIDTH = 120
 
 HEAD = """\
 <!-- Generated from the commands by `scripts/docs.sh update` (fastkv/cli/docgen). Do not edit. -->
 # Command line reference
 
-`fastkv` is the same as `python -m fastkv`. Every command has `--help`. Colours and progress bars appear only on a
-terminal, and `NO_COLOR` disables colours. `fastkv completion --help` explains how to set up completion for bash, zsh
-and fish, and `fastkv man | man -l -` shows the man page.
+`fastkv` is the same as `python -m fastkv`. Every command has `--help`, with examples. Colours and progress bars appear
+only on a terminal, and `NO_COLOR` disables colours.
 
 ## Exit statuses and errors
 
@@ -35,21 +38,26 @@ do. With `--json`, an error is printed on standard output as `{"error", "code", 
 
 ## Shared options
 
-Each command's section lists which of these options it accepts.
+The commands' sections do not repeat these options. If a section has an option of the same name, that one applies.
 """
 
 
 def markdown_page(commands: Iterable[Command]) -> str:
     """Return the text of docs/cli.md."""
     subcommands = list(commands)[1:]
-    shared = shared_options(subcommands)
-    lines = [HEAD, *_option_table(shared), "\n## Commands\n", "| Command | Summary |", "|---|---|"]
-    for command in subcommands:
-        if " " not in (name := command.name.removeprefix("fastkv ")):
-            lines.append(f"| [`{name}`](#{_anchor(command.name)}) | {_cell(command.summary)} |")
     groups = {command.name.rpartition(" ")[0] for command in subcommands}
+    leaves = [command for command in subcommands if command.name not in groups]
+    shared = shared_options(leaves)
+    # An option's home is the command with the shortest name that has it: `serve`, not `config check`.
+    homes: dict[Option, Command] = {}
+    for command in sorted(leaves, key=lambda command: len(command.name)):
+        for option in command.options:
+            if not option.is_help and option not in shared:
+                homes.setdefault(option, command)
+    index = ", ".join(_link(command) for command in subcommands if " " not in _short_name(command))
+    lines = [HEAD, *_shared_table(shared, leaves), "\n## Commands\n", _wrapped(index)]
     for command in subcommands:
-        lines += _section(command, shared, is_group=command.name in groups)
+        lines += _section(command, homes, is_group=command.name in groups)
     return "\n".join(lines).replace("\n\n\n", "\n\n").rstrip("\n") + "\n"
 
 
@@ -59,36 +67,75 @@ def shared_options(commands: Iterable[Command]) -> list[Option]:
     return [option for option, count in uses.most_common() if count >= SHARED_BY]
 
 
-def _anchor(name: str) -> str:
-    return name.replace(" ", "-")
+def _shared_table(shared: Iterable[Option], leaves: Sequence[Command]) -> Iterator[str]:
+    yield "| Option | Description | Commands |"
+    yield "|---|---|---|"
+    first_flags: dict[str, str] = {}
+    for option in shared:
+        scope = _scope(option, leaves)
+        first = first_flags.setdefault(scope, option.flag)
+        yield f"{_row(option)} {scope if first == option.flag else f'As for `{first}`'} |"
 
 
-def _section(command: Command, shared: Sequence[Option], *, is_group: bool) -> Iterator[str]:
+def _scope(option: Option, leaves: Sequence[Command]) -> str:
+    """Name the commands that have a flag or, if that is shorter, those that lack it."""
+    having = [command for command in leaves if option.flag in {each.flag for each in command.options}]
+    lacking = [command for command in leaves if command not in having]
+    return min(_names(having, lacking), f"All except {_names(lacking, having)}" if lacking else "All", key=len)
+
+
+def _names(commands: Iterable[Command], others: Iterable[Command]) -> str:
+    """List commands. A group stands for its commands, unless one of them is among `others`."""
+    mixed = {_short_name(command).split()[0] for command in others}
+    names = (name if name.split()[0] in mixed else name.split()[0] for name in map(_short_name, commands))
+    return ", ".join(f"`{name}`" for name in dict.fromkeys(names))
+
+
+def _short_name(command: Command) -> str:
+    return command.name.removeprefix("fastkv ")
+
+
+def _link(command: Command) -> str:
+    return f"[`{_short_name(command)}`](#{command.name.replace(' ', '-')})"
+
+
+def _wrapped(text: str) -> str:
+    return textwrap.fill(text, WIDTH, break_long_words=False, break_on_hyphens=False)
+
+
+def _section(command: Command, homes: Mapping[Option, Command], *, is_group: bool) -> Iterator[str]:
     """Yield a command's lines. A group's usage and examples would only repeat those of its commands."""
     yield f"\n## {command.name}\n"
-    if not is_group and command.usage != "[OPTIONS]":
-        yield f"`{command.name} {command.usage}`\n"
+    if not is_group and (arguments := command.usage.removeprefix("[OPTIONS]")):
+        yield f"`{command.name}{arguments}`\n"
     for paragraph in command.paragraphs:
-        if not (is_group and is_example(paragraph)):
+        if not is_example(paragraph):
             yield from _paragraph(paragraph)
-    if own := [option for option in command.options if not option.is_help and option not in shared]:
-        yield from _option_table(own)
-    if flags := ", ".join(f"`{option.flag}`" for option in command.options if option in shared):
-        yield f"\n[Shared options](#shared-options): {flags}."
+    options = [option for option in command.options if option in homes]
+    counts = Counter(homes[option] for option in options)
+    linked = [home for home, count in counts.items() if home != command and count >= LINKED_FROM]
+    own = [option for option in options if homes[option] not in linked]
+    if len(own) > 1:        # the example of a simpler command would only repeat its usage
+        yield from _example(command, own)
+    if own:
+        yield from ("| Option | Description |", "|---|---|", *map(_row, own))
+    for home in linked:
+        flags = ", ".join(f"`{option.flag}`" for option in options if homes[option] == home)
+        yield "\n" + _wrapped(f"Options as for {_link(home)}: {flags}.")
 
 
-def _option_table(options: Iterable[Option]) -> Iterator[str]:
-    yield "| Option | Description |"
-    yield "|---|---|"
-    for option in options:
-        yield f"| `{_cell(option.spelling)}` | {_cell(_escaped(option.help))} |"
+def _example(command: Command, options: Iterable[Option]) -> list[str]:
+    """Return the first example that uses one of the options, if there is one."""
+    flags = {option.flag for option in options}
+    return [f"```text\n{line}\n```\n" for line in command.examples if flags & set(line.split())][:1]
+
+
+def _row(option: Option) -> str:
+    return f"| `{_cell(option.spelling)}` | {_cell(_escaped(option.help))} |"
 
 
 def _paragraph(paragraph: Paragraph) -> Iterator[str]:
-    if is_example(paragraph):
-        body = "\n".join(line.strip() for line in paragraph.lines[1:])
-        yield f"```text\n{body}\n```\n"
-    elif paragraph.verbatim:
+    if paragraph.verbatim:
         body = "\n".join(paragraph.lines)
         yield f"```text\n{body}\n```\n"
     else:

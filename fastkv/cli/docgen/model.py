@@ -57,12 +57,6 @@ class Command:
     options: tuple[Option, ...]
 
     @property
-    def summary(self) -> str:
-        """The first sentence."""
-        text = self.paragraphs[0].text
-        return text if text.endswith(("!", "?")) else text.split(". ")[0].rstrip(".")
-
-    @property
     def examples(self) -> tuple[str, ...]:
         """The lines of its example."""
         return tuple(

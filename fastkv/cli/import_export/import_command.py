@@ -139,7 +139,7 @@ def import_(
     --delete deletes them after the import, unless they have a lease. It covers the selected database. If none is
     selected, it covers all databases for a Redis source, and for any other the databases that occur in FILE.
 
-    --follow moves a Redis in without downtime: it loads a snapshot into empty databases, and then applies each change
+    --follow moves a running Redis in: it loads a snapshot into empty databases, and then applies each change
     exactly once. It resumes after a broken connection, and when it is run again. Finish with --cutover, which leaves
     Redis' writers paused, and then point the clients at fastkv. Until then, keys expire only when Redis deletes them.
     The cutover also pauses the replicas, and keeps Sentinels from failing over. Their password is read from

@@ -44,7 +44,7 @@ class View(Mapping[Text, Item]):
 
     @property
     def revision(self) -> int:
-        """The revision up to which the cache is complete. It is refreshed at least once a second while connected."""
+        """The revision up to which the cache is complete. It is refreshed within five seconds while connected."""
         return self.state.revision
 
     def copy(self) -> dict[bytes, Item]:

@@ -1,7 +1,7 @@
 """Preallocates, recycles and removes segment files on a background thread.
 
 A segment is created at full size and zero-filled before the log needs it, so appends overwrite existing blocks and
-`fdatasync` has no metadata to flush (measured in docs/architecture/wal.md). It is renamed to its final name once the
+`fdatasync` has no metadata to flush (see docs/architecture/wal.md). It is renamed to its final name once the
 zeros are durable, so the log can start it without touching the directory. An obsolete segment is reused after its first
 bytes are zeroed; its old records carry another segment's positions, so they are never valid. In steady state, the log
 therefore writes each byte only once.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from click.testing import CliRunner
 from fastkv.cli import cli
 from fastkv.cli.docgen.config_tables import regenerate_tables
 from fastkv.cli.docgen.markdown import shared_options
-from fastkv.cli.docgen.model import Command, commands
+from fastkv.cli.docgen.model import Command, Option, commands
 from fastkv.config import ENVIRONMENT
 
 EVERY = list(commands(cli))
@@ -62,19 +63,48 @@ def test_the_page_of_the_documentation_is_that_of_the_commands() -> None:
     assert page == printed("--markdown"), "scripts/docs.sh update writes it anew"
 
 
-def test_shared_options_are_described_once_and_named_by_each_command() -> None:
-    page, shared = printed("--markdown"), shared_options(EVERY)
-    flags = [option.flag for option in shared]
-    assert {"--endpoints", "--ca", "--timeout", "--json"} <= set(flags)
-    assert len(flags) == len(set(flags)), "a flag must identify one shared option"
-    assert page.count("| `--endpoints HOST:PORT,…` | Binary protocol addresses of the cluster's nodes") == 1
+def section_of(page: str, heading: str) -> str:
+    return page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+
+
+def row_of(option: Option) -> str:
+    return f"| `{option.spelling}` | {option.help} |".replace("\\", "")
+
+
+@pytest.fixture(scope="module")
+def page() -> str:
+    """The Markdown page, without its escapes."""
+    return printed("--markdown").replace("\\", "").replace("&lt;", "<")
+
+
+def test_a_shared_option_names_exactly_the_commands_that_accept_it(page: str) -> None:
+    shared = shared_options(EVERY)
+    table = section_of(page, "Shared options")
+    scopes = {option.flag: table.split(row_of(option))[1].partition("|")[0].strip() for option in shared}
+    assert {"--endpoints", "--ca", "--timeout", "--json"} <= scopes.keys()
+    assert len(scopes) == len(shared), "a flag must identify one shared option"
+    groups = {command.name.rpartition(" ")[0] for command in EVERY}
+    for flag, cell in scopes.items():
+        scope = scopes[cell.split("`")[1]] if cell.startswith("As for") else cell
+        named = tuple(f"fastkv {name} " for name in scope.split("`")[1::2])
+        for command in EVERY:
+            is_listed = command.name not in groups and f"{command.name} ".startswith(named) != scope.startswith("All")
+            assert is_listed == any(option.flag == flag for option in command.options), (flag, command.name)
+
+
+def test_each_option_is_found_from_its_command(page: str) -> None:
+    shared = shared_options(EVERY)
     for command in EVERY[1:]:
-        section = page.partition(f"\n## {command.name}\n")[2].partition("\n## ")[0]
-        named = section.partition("(#shared-options): ")[2]
+        section = section_of(page, command.name)
+        assert section, command.name
+        links = re.findall(r"Options as for \[`(.+?)`\]\S+ ([^.]+)", section)
+        homes = {flag: f"fastkv {name}" for name, flags in links for flag in flags.split("`")[1::2]}
         for option in command.options:
-            row = "| `{}` |".format(option.spelling.replace("|", r"\|"))
-            assert (f"`{option.flag}`" in named) == (option in shared)
-            assert (row in section) == (option not in shared and not option.is_help)
+            if not option.is_help:
+                home = "Shared options" if option in shared else homes.pop(option.flag, command.name)
+                assert row_of(option) in section_of(page, home)
+                assert (row_of(option) in section) == (home == command.name)
+        assert not homes
 
 
 def test_the_tables_of_settings_are_those_of_the_code() -> None:
