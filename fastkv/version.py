@@ -4,7 +4,7 @@
 describes the versions and the compatibility guarantees.
 """
 
-__version__ = "0.4.1.dev0"
+__version__ = "0.5.0"
 
 PROTOCOL_VERSION = 10
 """The newest supported protocol version."""
