@@ -8,12 +8,12 @@ import sys
 from functools import partial
 from itertools import count
 from pathlib import Path
-from urllib.parse import quote
 
 import click
 
 from fastkv.cli.options import NonEmptyPath, cluster_options, json_option, timeout_option, tls_options
 from fastkv.cli.output import Exit, exit_on_error, format_size, print_json, print_table
+from fastkv.cli.shard.backup import MANIFEST, backup, file_of
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.init import initialize
 from fastkv.cli.shard.options import deploy_options, print_shards, report, wait_option
@@ -21,13 +21,11 @@ from fastkv.cli.shard.split import until_done
 from fastkv.cli.shard.split_command import split
 from fastkv.cli.shard.status import survey
 from fastkv.cli.snapshot import exit_on_file_error
-from fastkv.errors import BackupExists, BadBackup, ChangeRefused
+from fastkv.errors import BadBackup
 from fastkv.shard_map import Shard, field
 
-MANIFEST = "shards.json"
 
-
-@click.group(commands=[split])
+@click.group(commands=[backup, split])
 def shard() -> None:
     """Spread the keys over several clusters.
 
@@ -96,39 +94,6 @@ def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
     sys.exit(Exit.DONE if all(row["leader"] for row in rows) else Exit.UNREACHABLE)
 
 
-def _file_of(directory: Path, name: str) -> Path:
-    return directory / f"{quote(name, safe='')}.fkvbackup"
-
-
-@shard.command()
-@click.argument("directory", type=NonEmptyPath(file_okay=False))
-@cluster_options
-def backup(directory: Path, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Back up all shards into the new DIRECTORY, one after the other. The file shards.json is written last.
-
-    \b
-    Example:
-      fastkv shard backup backup-monday
-    """
-    from fastkv.cli.shard.deploy import save
-
-    clusters = Clusters(timeout_s)
-    with exit_on_file_error(as_json):
-        if not (shards := asyncio.run(clusters.current_shards(endpoints))):
-            raise ChangeRefused(f"the cluster at {endpoints} is not sharded: use `fastkv snapshot save`")
-        directory.mkdir(parents=True, exist_ok=True)
-        if any(directory.iterdir()):
-            raise BackupExists(f"{directory} is not empty, and was not changed")
-        saved = [each.to_json() | {"backup": save(each, _file_of(directory, each.name))} for each in shards]
-        asyncio.run(clusters.require_unchanged(endpoints, shards))
-        (directory / MANIFEST).write_text(json.dumps({"shards": saved}, indent=2) + "\n")
-    if as_json:
-        print_json({"shards": saved})
-        return
-    for each in saved:
-        click.echo(f"saved {each['backup']['file']}: slots {each['slots']}, {each['backup']['keys']:,} keys")
-
-
 @shard.command()
 @click.argument("directory", type=NonEmptyPath(file_okay=False, exists=True))
 @click.argument("configs", metavar="CONFIG...", nargs=-1, required=True, type=NonEmptyPath(dir_okay=False))
@@ -161,6 +126,6 @@ def restore(
         new, ports = list(map(NewCluster, configs)), count(base_port) if base_port else iter(())
         for name, cluster in zip(names, new, strict=True):
             report(f"starting {cluster.name} from the backup of {name}")
-            cluster.start(_file_of(directory, name), ["--keep-name"] * keep_name, deploy, ports)
+            cluster.start(file_of(directory, name), ["--keep-name"] * keep_name, deploy, ports)
         step = partial(initialize, Clusters(timeout_s), [cluster.endpoints for cluster in new])
         print_shards(asyncio.run(until_done(step, wait_s, report)), as_json)

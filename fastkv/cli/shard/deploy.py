@@ -1,4 +1,4 @@
-"""Saves a shard's backup, and starts a new cluster from one: on this machine, or through the operator's command."""
+"""Starts a new cluster from a backup: on this machine, or through the operator's command."""
 
 from __future__ import annotations
 
@@ -6,27 +6,14 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
-from typing import Any
 
-from fastkv.cli.backup_source import fetch_backup
 from fastkv.cli.installation import require_server
 from fastkv.cli.node_status import endpoint_statuses
-from fastkv.cli.shard.clusters import endpoints_of
 from fastkv.config import load_config, load_file
 from fastkv.errors import FastKVError, RestoreRefused
-from fastkv.offline.backup_files import receive_backup
-from fastkv.shard_map import Shard
 
-BACKUP_TIMEOUT_S = 600.0
 PROBE_TIMEOUT_S = 0.5
-
-
-def save(shard: Shard, file: Path) -> dict[str, Any]:
-    """Save and verify a backup, and describe it."""
-    receive = partial(receive_backup, directory=file.parent, name=lambda _: file, progress=lambda *_: None)
-    return fetch_backup(endpoints_of(shard), shard.name, False, BACKUP_TIMEOUT_S, receive)
 
 
 class NewCluster:

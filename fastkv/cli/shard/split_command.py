@@ -12,6 +12,7 @@ import click
 from fastkv.cli.options import NonEmptyPath, Quantity, cluster_options, json_option, timeout_option, tls_options
 from fastkv.cli.output import exit_on_error, print_json
 from fastkv.cli.shard import split as steps
+from fastkv.cli.shard.backup import save
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.cli.shard.options import deploy_options, print_shards, report, wait_option
 from fastkv.cli.snapshot import exit_on_file_error
@@ -70,7 +71,7 @@ def run(
     Example:
       fastkv shard split run --shard a --config d.yaml --deploy 'ssh "$HOST" ./restore-and-start "$NODE" $FLAGS'
     """
-    from fastkv.cli.shard.deploy import NewCluster, save
+    from fastkv.cli.shard.deploy import NewCluster
 
     clusters, until_done = Clusters(timeout_s), partial(steps.until_done, wait_s=wait_s, report=report)
     with exit_on_file_error(as_json):
