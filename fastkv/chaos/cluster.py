@@ -119,4 +119,11 @@ def _is_ready(node: Node, statuses: dict[Node, dict[str, Any]]) -> bool:
         return False
     newest = min(own["nodes"].get(each.node_id, {}).get("protocol_version", 1) for each, own in statuses.items())
     is_upgrading = len(statuses) == len(status["nodes"]) and status.get("protocol_version", 1) < newest
+    is_upgrading = is_upgrading and not _is_splitting(node)     # a split holds the version back
     return bool(health["problems"]) or (health["checks"].get("caught_up", True) and not is_upgrading)
+
+
+def _is_splitting(node: Node) -> bool:
+    overview = node.overview()
+    states = {row["name"]: row["state"] for row in overview.get("shards", ())}
+    return states.get(overview.get("cluster")) in ("splitting", "released", "standby")

@@ -166,6 +166,10 @@ class Node:
         """Return the body of GET /health, whether the node is healthy or not, or {} if the request fails."""
         return self._report("/health", "status", 30.0)
 
+    def overview(self) -> dict[str, Any]:
+        """Return the body of GET /cluster/overview, or {} if the request fails."""
+        return self._report("/cluster/overview", "shards", 30.0)
+
     def _report(self, path: str, field: str, timeout_s: float) -> dict[str, Any]:
         try:
             body = self.request("GET", path, timeout_s=timeout_s)[1]
