@@ -4,9 +4,9 @@
 describes the versions and the compatibility guarantees.
 """
 
-__version__ = "0.5.0"
+__version__ = "0.6.0.dev0"
 
-PROTOCOL_VERSION = 10
+PROTOCOL_VERSION = 11
 """The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
 """The oldest supported protocol version, which is that of release 0.1.0."""

@@ -20,7 +20,7 @@ from tests.e2e.redis_collections import fill, raw_redis
 from tests.e2e.versions import cluster_versions
 from tests.faults.stale_reads import StaleReadChecker
 from tests.fixtures import checkouts, features, redis_state
-from tests.fixtures.release import SMALL, digest, unpack
+from tests.fixtures.release import PREVIOUS, SMALL, digest, unpack
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
@@ -34,7 +34,12 @@ class Release(NamedTuple):
     """Its newest protocol version."""
 
 
-RELEASES = {"0.2.0": Release("d3a7bfe", 5), "0.3.0": Release("2ca8a69c", 8), "0.4.0": Release("b2c1df73", 9)}
+RELEASES = {
+    "0.2.0": Release("d3a7bfe", 5),
+    "0.3.0": Release("2ca8a69c", 8),
+    "0.4.0": Release("b2c1df73", 9),
+    "0.5.0": Release("69eec05f", 10),
+}
 
 
 @pytest.fixture(params=RELEASES)
@@ -222,9 +227,8 @@ def test_snapshots_and_large_values_pass_between_the_releases(
         features.check_deletions(node, deletions)
 
 
-@pytest.mark.sample
-def test_readiness_guides_an_upgrade_from_0_4_with_lease_reads(tmp_path: Path) -> None:
-    previous = checkouts.build("b2c1df73")
+@pytest.mark.parametrize("release", ["0.4.0", pytest.param(PREVIOUS, marks=pytest.mark.sample)], indirect=True)
+def test_readiness_guides_an_upgrade_with_lease_reads(tmp_path: Path, previous: Path) -> None:
     with closing(Cluster(tmp_path, 3, extra="raft: {reads: lease}\n")) as cluster:
         for node in cluster:
             checkouts.start(node, previous)
@@ -264,7 +268,6 @@ def test_release_0_4_reads_and_writes_consumers_with_an_active_time(tmp_path: Pa
         cluster.wait_until_equal()
 
 
-@pytest.mark.sample
 def test_a_rollback_to_0_4_keeps_what_that_release_ignores(tmp_path: Path) -> None:
     previous = checkouts.build("b2c1df73")
     unpack("redis", tmp_path / "single" / "data", "0.4.0-redis-7.4")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.fixtures.release import FIRST, PREVIOUS
 from tests.framework.cluster import Cluster, eventually
 
-SPOKEN = {FIRST: 1, "9a73eff": 2, "0.3.0": 8, PREVIOUS: 9}
+SPOKEN = {FIRST: 1, "9a73eff": 2, "0.3.0": 8, "0.4.0": 9, PREVIOUS: 10}
 """The newest version of the protocol that each of them speaks."""
 WITHIN_S = 120.0
 
