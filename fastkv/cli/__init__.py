@@ -5,6 +5,8 @@ Shared by the commands:
 * `options`: common options and parameter types; `raw_args`: arguments that may start with a dash
 * `client_factory`: clients with TLS and credentials; `node_status`: queries every node; `backup_source`: selects the
   node for a backup
+* `scope`: what each command covers if the cluster is sharded; `shard_choice`: selects and names one shard;
+  `node_report`: prints a report about the nodes of each selected shard
 * `output`: exit statuses, errors, JSON, tables and progress bars; `item_format`: keys and values; `json_codec`: JSON
   with or without orjson; `stages`: the progress of offline commands
 * `hints`: the hint for each error code; `error_handling`: usage, file and output errors

@@ -15,6 +15,7 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.import_export.expiry import LATEST_S
 from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import exit_on_error, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
 
 SECRET_BYTES = 32
 ADMIN = "admin"
@@ -36,6 +37,7 @@ def user() -> None:
 @user.command()
 @click.argument("name")
 @cluster_options
+@shard_scope(Scope.ALL)
 def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Create the first user, NAME, with the admin role.
 
@@ -56,6 +58,7 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.option("--role", "roles", multiple=True, help="A role for the user. Repeatable; replaces the current roles.")
 @click.option("--password", "new_password", is_flag=True, help="Prompt for a password, or read it from stdin.")
 @cluster_options
+@shard_scope(Scope.ALL)
 def set_user(
     name: str, roles: tuple[str, ...], new_password: bool, endpoints: str, timeout_s: float, as_json: bool
 ) -> None:
@@ -79,6 +82,7 @@ def set_user(
 @user.command(name="remove")
 @click.argument("name")
 @cluster_options
+@shard_scope(Scope.ALL)
 def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Remove a user and their tokens.
 
@@ -93,6 +97,7 @@ def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
 
 @user.command(name="list")
 @cluster_options
+@shard_scope(Scope.ALL)
 def list_users(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List users and their roles.
 
@@ -134,6 +139,7 @@ def role() -> None:
     "transfer) or users. Repeatable.",
 )  # fmt: skip
 @cluster_options
+@shard_scope(Scope.ALL)
 def set_role(
     name: str,
     read: tuple[str, ...],
@@ -171,6 +177,7 @@ def set_role(
 @role.command(name="remove")
 @click.argument("name")
 @cluster_options
+@shard_scope(Scope.ALL)
 def remove_role(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Remove a role. Its users keep their other roles.
 
@@ -183,6 +190,7 @@ def remove_role(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
 
 @role.command(name="list")
 @cluster_options
+@shard_scope(Scope.ALL)
 def list_roles(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List roles and their permissions.
 
@@ -209,6 +217,7 @@ def token() -> None:
 @click.option("--ttl", "ttl_s", type=Duration(), metavar="TIME", help="The token's lifetime, such as 12h or 90d.")
 @click.option("--note", default="", help="A description of the token's purpose.")
 @cluster_options
+@shard_scope(Scope.ALL)
 def create(
     user_name: str, ttl_s: float | None, note: str, endpoints: str, timeout_s: float, as_json: bool
 ) -> None:
@@ -234,6 +243,7 @@ def create(
 @token.command(name="remove")
 @click.argument("name")
 @cluster_options
+@shard_scope(Scope.ALL)
 def remove_token(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Remove a token. NAME is the part of the token before the dot.
 
@@ -246,6 +256,7 @@ def remove_token(name: str, endpoints: str, timeout_s: float, as_json: bool) -> 
 
 @token.command(name="list")
 @cluster_options
+@shard_scope(Scope.ALL)
 def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List tokens, without their secrets.
 

@@ -25,6 +25,7 @@ from fastkv.cli.options import (
     json_option,
 )
 from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import Sharded
@@ -64,6 +65,7 @@ CLEANUP_TIMEOUT_S = 30.0
 @db_option()
 @endpoints_option
 @json_option
+@shard_scope(Scope.REFUSED)
 def bench(
     workload: str,
     connections: int,

@@ -12,6 +12,7 @@ import click
 
 from fastkv.cli.options import NonEmptyPath, Quantity, config_option, json_option
 from fastkv.cli.output import exit_on_error, print_json
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.errors import FastKVError
 
 YEAR_DAYS = 365
@@ -86,6 +87,7 @@ def cert() -> None:
 @days_option(10 * YEAR_DAYS)
 @directory_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
     """Create a certificate authority (CA).
 
@@ -111,6 +113,7 @@ def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
 @days_option(YEAR_DAYS)
 @directory_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def node(
     node_id: str,
     cluster: str | None,
@@ -151,6 +154,7 @@ def node(
 @days_option(YEAR_DAYS)
 @directory_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def client(name: str, days: int, directory: Path, as_json: bool) -> None:
     """Create or renew a client certificate.
 
@@ -174,6 +178,7 @@ def client(name: str, days: int, directory: Path, as_json: bool) -> None:
 @days_option(YEAR_DAYS)
 @directory_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def renew(name: str, if_needed: bool, days: int, directory: Path, as_json: bool) -> None:
     """Renew the certificate NAME.crt, keeping its key and host names.
 

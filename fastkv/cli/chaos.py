@@ -16,6 +16,7 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, Seconds, json_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.scope import Scope, shard_scope
 
 if TYPE_CHECKING:
     from fastkv.chaos.queue_checker import QueueReport
@@ -72,6 +73,7 @@ def _mode_command(mode: str, text: str) -> click.Command:
     @click.option("--pop-recovery", is_flag=True,
                   help="Enable server.redis_pop_recovery, and check that unknown pops lose no job.")  # fmt: skip
     @json_option
+    @shard_scope(Scope.NO_CLUSTER)
     def command(
         seconds: float, seed: int | None, nodes: str, network: str, output: Path | None, pop_recovery: bool,
         as_json: bool,
@@ -184,6 +186,7 @@ def _print_summary(summary: dict[str, Any], directory: Path) -> None:
 @click.option("--max-steps", type=click.IntRange(min=1), metavar="N",
               help="Maximum search steps per key. [default: depends on the number of operations]")  # fmt: skip
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def check(history: Path, max_steps: int | None, as_json: bool) -> None:
     """Check whether HISTORY, a JSON Lines file, is linearizable.
 

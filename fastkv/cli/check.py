@@ -14,6 +14,7 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, check_endpoints, config_option, json_option, timeout_option, tls_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.stages import Stage, show_stages
 from fastkv.config import load_config
 from fastkv.errors import ConfigError, DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
@@ -26,6 +27,7 @@ directory_argument = click.argument("directory", type=NonEmptyPath(file_okay=Fal
 @directory_argument
 @config_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def check(directory: Path, config: Path | None, as_json: bool) -> None:
     """Check a stopped node's data DIRECTORY for corruption.
 
@@ -88,6 +90,7 @@ def _tables(identity: dict[str, Any] | None, config: Path | None, stage: Stage) 
 @tls_options
 @timeout_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, as_json: bool) -> None:
     """Quarantine corrupt files in DIRECTORY so that the node can recover.
 

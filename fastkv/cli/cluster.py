@@ -27,6 +27,7 @@ from fastkv.cli.local_cluster.plan import (
 )
 from fastkv.cli.local_cluster.processes import running_nodes
 from fastkv.cli.local_cluster.supervisor import supervise
+from fastkv.cli.node_report import report_nodes
 from fastkv.cli.options import (
     NonEmptyPath,
     Seconds,
@@ -39,6 +40,7 @@ from fastkv.cli.options import (
     timeout_option,
 )
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
 from fastkv.shard_map import MAX_SHARDS
@@ -96,6 +98,7 @@ def cluster() -> None:
 @log_level_option
 @log_format_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def up(
     config: Path | None,
     nodes: int | None,
@@ -214,6 +217,7 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
 @cluster.command()
 @data_dir_option
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def stop(data_dir: Path | None, as_json: bool) -> None:
     """Stop a cluster started by `cluster up --detach`.
 
@@ -257,6 +261,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
 )
 @timeout_option
 @json_option
+@shard_scope(Scope.ONE, repeats=True)
 def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: bool) -> None:
     """Show the state of every member, including those not in --endpoints.
 
@@ -277,12 +282,12 @@ def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: boo
                 )
                 fail(message, "FAILED", Exit.FAILED, as_json=as_json)
             endpoints = ",".join(str(node.raft) for node in started.values())
-        view = _cluster_view(endpoints, timeout_s)
-    if as_json:
-        print_json(view)
-    else:
-        _show(view)
-    sys.exit(Exit.DONE if view["leader"] else Exit.UNREACHABLE)
+    collect = partial(_cluster_view, timeout_s=timeout_s)
+    sys.exit(report_nodes(endpoints, timeout_s, collect, _show, _exit_status, as_json=as_json))
+
+
+def _exit_status(view: dict[str, Any]) -> Exit:
+    return Exit.DONE if view["leader"] else Exit.UNREACHABLE
 
 
 def _cluster_view(endpoints: str, timeout_s: float) -> dict[str, Any]:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import click
 
+from fastkv.cli.scope import Scope, shard_scope
+
 SHELLS = ("bash", "zsh", "fish")
 
 
 @click.command()
 @click.argument("shell", type=click.Choice(SHELLS))
 @click.pass_context
+@shard_scope(Scope.NO_CLUSTER)
 def completion(context: click.Context, shell: str) -> None:
     """Print a completion script for SHELL: bash (4.4 or newer), zsh or fish.
 

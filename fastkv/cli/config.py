@@ -13,6 +13,7 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import cluster_options, json_option, node_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table, warn_of_missing
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.config import NodeConfig, Origins, load_with_origins
 from fastkv.config.fields import rules
 from fastkv.config.names import find_setting
@@ -33,6 +34,7 @@ def config() -> None:
 
 @config.command(name="get")
 @cluster_options
+@shard_scope(Scope.ONE)
 def get_settings(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the settings that can change without a restart, as each node uses them now.
 
@@ -47,6 +49,7 @@ def get_settings(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.argument("name")
 @click.argument("value")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def set_setting(name: str, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Set NAME to VALUE on all nodes, until they restart. `fastkv config get` lists the names.
 
@@ -79,6 +82,7 @@ def _show_live(request: dict[str, Any], endpoints: str, timeout_s: float, as_jso
 @config.command()
 @node_options
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def check(config: Path | None, as_json: bool, **flags: object) -> None:
     """Validate and print the settings that `fastkv serve` would use.
 

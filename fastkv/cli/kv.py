@@ -22,6 +22,7 @@ from fastkv.cli.output import (
     print_json,
 )
 from fastkv.cli.raw_args import RawArgsCommand, read_all, value_bytes
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import WrongType
@@ -42,6 +43,7 @@ prev_option = click.option("--prev", is_flag=True, help="Print the previous valu
 @revision_option
 @click.option("--raw", is_flag=True, help="Print the value's exact bytes, even on a terminal.")
 @data_options
+@shard_scope(Scope.KEY)
 def get(
     key: str,
     consistency: ConsistencyName,
@@ -83,6 +85,7 @@ def get(
 @click.argument("keys", nargs=-1, required=True, metavar="KEY...")
 @consistency_option
 @data_options
+@shard_scope(Scope.KEY)
 def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Print the values of several keys. Exit status 3 if any key is not found, 1 if any is not a string.
 
@@ -122,6 +125,7 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
 @if_revision_option
 @prev_option
 @data_options
+@shard_scope(Scope.KEY)
 def put(
     key: str,
     value: str | None,
@@ -182,6 +186,7 @@ def put(
 @if_revision_option
 @prev_option
 @data_options
+@shard_scope(Scope.KEY | Scope.ALL)
 def delete(
     key: str | None,
     prefix: str | None,
@@ -237,6 +242,7 @@ def delete(
 @consistency_option
 @revision_option
 @data_options
+@shard_scope(Scope.ALL)
 def scan(
     prefix: str | None,
     start: str | None,
@@ -283,6 +289,7 @@ def scan(
 @click.argument("revision", type=click.IntRange(min=0, max=(1 << 64) - 1))
 @click.argument("value")
 @data_options
+@shard_scope(Scope.KEY)
 def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Compare and set: store VALUE only if KEY is at REVISION.
 
@@ -312,6 +319,7 @@ def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, a
               help="The amount to add; may be negative.")  # fmt: skip
 @ttl_option
 @data_options
+@shard_scope(Scope.KEY)
 def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Increment the decimal integer stored at KEY. A missing key counts as 0.
 
@@ -339,6 +347,7 @@ def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: floa
 @click.argument("value")
 @ttl_option
 @data_options
+@shard_scope(Scope.KEY)
 def append(key: str, value: str, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Append VALUE to the value of KEY, creating the key if it is missing.
 

@@ -10,6 +10,7 @@ import click
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import LEASE_ID, Duration, cluster_options, data_options
 from fastkv.cli.output import as_fields, escape_bytes, exit_on_error, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.subprocesses import until_stopped
 from fastkv.client import Client
 from fastkv.errors import NotDone, OutcomeUnknown
@@ -36,6 +37,7 @@ def lease() -> None:
 @lease.command()
 @click.argument("ttl_s", metavar="TIME", type=Duration())
 @cluster_options
+@shard_scope(Scope.REFUSED)
 def grant(ttl_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Grant a lease and print its ID.
 
@@ -57,6 +59,7 @@ def grant(ttl_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
 @click.option("--forever", is_flag=True, help="Keep renewing until Ctrl-C or SIGTERM, or until the lease is lost.")
 @cluster_options
+@shard_scope(Scope.REFUSED)
 def keep_alive(lease_id: int, forever: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Renew lease ID for its full TTL. Exit status 1 if the lease is not found.
 
@@ -90,6 +93,7 @@ def _renew(kv: Client, lease_id: int, ttl_s: float) -> float:
 @lease.command()
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
 @cluster_options
+@shard_scope(Scope.REFUSED)
 def revoke(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Revoke lease ID and delete its keys. Exit status 1 if the lease is not found.
 
@@ -108,6 +112,7 @@ def revoke(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> No
 @lease.command()
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
 @data_options
+@shard_scope(Scope.ALL)
 def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the remaining TTL and the keys of lease ID. Exit status 1 if the lease is not found.
 
@@ -130,6 +135,7 @@ def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None
 
 @lease.command(name="list")
 @cluster_options
+@shard_scope(Scope.ALL)
 def list_leases(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List leases with their remaining TTLs and key counts.
 

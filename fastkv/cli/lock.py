@@ -22,6 +22,7 @@ from fastkv.cli.output import (
     print_json,
 )
 from fastkv.cli.raw_args import ExecCommand
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.subprocesses import encode_variable, until_stopped
 from fastkv.client import Client, Item
 from fastkv.errors import LockLost
@@ -64,6 +65,7 @@ class Holder(Held, Protocol):
 @wait_option
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @data_options
+@shard_scope(Scope.REFUSED)
 def lock(
     name: str,
     ttl_s: float,
@@ -104,6 +106,7 @@ def lock(
 @wait_option
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @data_options
+@shard_scope(Scope.REFUSED | Scope.ALL)
 def elect(
     name: str,
     candidate: str | None,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import click
 
+from fastkv.cli.scope import Scope, shard_scope
+
 VARIABLES = (
     ("FASTKV_ENDPOINTS", "binary protocol addresses of the cluster's nodes, like --endpoints"),
     ("FASTKV_USER, FASTKV_PASSWORD", "the credentials; on a terminal, a missing password is prompted for"),
@@ -17,6 +19,7 @@ VARIABLES = (
 @click.command()
 @click.option("--markdown", is_flag=True, help="Print Markdown instead, as in docs/cli.md.")
 @click.pass_context
+@shard_scope(Scope.NO_CLUSTER)
 def man(context: click.Context, markdown: bool) -> None:
     """Print the man page, to view with `man` or install as fastkv.1.
 

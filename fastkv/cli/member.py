@@ -9,6 +9,7 @@ import click
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import exit_on_error, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.wire.members import MemberStatus
 
 
@@ -26,6 +27,7 @@ def member() -> None:
 
 @member.command(name="list")
 @cluster_options
+@shard_scope(Scope.ONE)
 def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List members with their roles, addresses and replication progress.
 
@@ -43,6 +45,7 @@ def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.option("--learner", is_flag=True, help="Keep the node as a non-voting learner.")
 @click.option("--replaces", default="", metavar="NODE_ID", help="A dead voter to remove when the new node is promoted.")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def add(
     node_id: str, raft: str, http: str, learner: bool, replaces: str, endpoints: str, timeout_s: float, as_json: bool
 ) -> None:
@@ -63,6 +66,7 @@ def add(
 @member.command()
 @click.argument("node_id")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Promote the learner NODE_ID to voter. Fails until the learner has caught up with the log.
 
@@ -76,6 +80,7 @@ def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> No
 @member.command()
 @click.argument("node_id")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Remove NODE_ID from the cluster. Its process exits, and its data directory cannot be reused.
 
@@ -91,6 +96,7 @@ def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> Non
 @click.argument("raft")
 @click.argument("http", default="")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def update(node_id: str, raft: str, http: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Change the addresses of NODE_ID to RAFT and optionally HTTP, both as host:port.
 
@@ -115,6 +121,7 @@ def leader() -> None:
 @click.argument("node_id", default="")
 @click.option("--from", "leaving", default="", metavar="NODE_ID", help="Do nothing unless this node is the leader.")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Transfer leadership to NODE_ID, or by default to the most suitable follower.
 

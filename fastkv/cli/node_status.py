@@ -26,6 +26,11 @@ delaying the results of the others.
 """
 
 
+def connect_timeout(timeout_s: float) -> float:
+    """Return the seconds to wait for a node that may be down."""
+    return min(timeout_s, max(MIN_CONNECT_TIMEOUT_S, timeout_s * CONNECT_TIMEOUT_FRACTION))
+
+
 def query_endpoints(
     endpoints: str, timeout_s: float, query: Callable[[AsyncClient], Awaitable[Result]]
 ) -> dict[str, Result | FastKVError]:
@@ -40,11 +45,10 @@ async def connect_all(
 ) -> AsyncIterator[dict[str, AsyncClient | FastKVError]]:
     """Connect to the nodes concurrently and yield a client or an error for each. Close the clients on exit."""
     clients = [async_client(str(address), timeout=timeout_s, follow_leader=False) for address in addresses]
-    connect_timeout_s = min(timeout_s, max(MIN_CONNECT_TIMEOUT_S, timeout_s * CONNECT_TIMEOUT_FRACTION))
 
     async def connected(client: AsyncClient) -> AsyncClient | FastKVError:
         try:
-            await client.connect(timeout=connect_timeout_s)
+            await client.connect(timeout=connect_timeout(timeout_s))
         except FastKVError as error:
             return error
         return client
@@ -97,9 +101,9 @@ async def member_addresses(endpoints: str, timeout_s: float) -> list[Address]:
 def unreachable_ids(results: Statuses) -> dict[str, str]:
     """Return the member ID of each address that did not respond, if the other nodes' statuses reveal it."""
     silent = _silent_members(results)
-    by_address = {_canonical(address): name for name, address in silent.items()}
+    by_address = {canonical_address(address): name for name, address in silent.items()}
     failed = [address for address, result in results.items() if isinstance(result, FastKVError)]
-    ids = {address: by_address[_canonical(address)] for address in failed if _canonical(address) in by_address}
+    ids = {address: name for address in failed if (name := by_address.get(canonical_address(address)))}
     if not ids and len(failed) == len(silent) == 1 and _uses_other_addresses(results):
         return {failed[0]: next(iter(silent))}
     return ids
@@ -115,8 +119,8 @@ def _silent_members(results: Statuses) -> dict[str, str]:
 
 def _unlisted_members(results: Statuses) -> list[str]:
     """Return the addresses of the members that have not been queried."""
-    queried = {*map(_canonical, results)}
-    return [address for address in _silent_members(results).values() if _canonical(address) not in queried]
+    queried = {*map(canonical_address, results)}
+    return [address for address in _silent_members(results).values() if canonical_address(address) not in queried]
 
 
 def _merge(results: Statuses, others: Statuses) -> Statuses:
@@ -131,12 +135,13 @@ def _uses_other_addresses(results: Statuses) -> bool:
     """Return whether a node responded at another address than its own, for example through a port mapping."""
     for address, result in results.items():
         own = None if isinstance(result, FastKVError) else result["nodes"].get(result["local_node_id"])
-        if own and _canonical(own["address"]) != _canonical(address):
+        if own and canonical_address(own["address"]) != canonical_address(address):
             return True
     return False
 
 
-def _canonical(address: str) -> str:
+def canonical_address(address: str) -> str:
+    """Return an address in the form in which addresses are compared."""
     return address.lower().replace("localhost:", "127.0.0.1:")
 
 

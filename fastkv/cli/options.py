@@ -120,7 +120,7 @@ _endpoints = click.option(
 )
 
 
-def _store_in_context(context: click.Context, parameter: click.Parameter, value: str | int | None) -> None:
+def store_in_context(context: click.Context, parameter: click.Parameter, value: str | int | None) -> None:
     """Store an option in the context for `client_factory`, so that commands need not pass it along."""
     assert parameter.name is not None
     context.meta[f"fastkv.{parameter.name}"] = value
@@ -129,16 +129,16 @@ def _store_in_context(context: click.Context, parameter: click.Parameter, value:
 _tls_options = (
     click.option(
         "--ca", "ca_file", metavar="FILE", envvar="FASTKV_CA", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help="Use TLS and verify nodes against this CA bundle. Pass `system` to use the "
+        callback=store_in_context, help="Use TLS and verify nodes against this CA bundle. Pass `system` to use the "
         "system trust store.",
     ),
     click.option(
         "--cert", "cert_file", metavar="FILE", envvar="FASTKV_CERT", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help="The client certificate, if the nodes require one.",
+        callback=store_in_context, help="The client certificate, if the nodes require one.",
     ),
     click.option(
         "--key", "key_file", metavar="FILE", envvar="FASTKV_CERT_KEY", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help="The client certificate's private key, if it is in a separate file.",
+        callback=store_in_context, help="The client certificate's private key, if it is in a separate file.",
     ),
 )  # fmt: skip
 
@@ -159,7 +159,7 @@ def db_option(text: str = "The number of the database. [default: 0]") -> Callabl
     """Return the option --db, which `client_factory` reads."""
     return click.option(
         "--db", type=DATABASE, metavar="N", envvar="FASTKV_DB", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help=text,
+        callback=store_in_context, help=text,
     )  # fmt: skip
 
 

@@ -20,6 +20,8 @@ from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, 
 from fastkv.redaction import redact
 
 COLUMN_GAP = "  "
+COVERED_SHARD = "fastkv.covered_shard"
+"""The key under which `shard_choice` stores a shard's name in click's context."""
 ProgressCallback = Callable[[int, int | None], None]
 """Takes the amount done and the total, which is None if unknown."""
 
@@ -46,8 +48,16 @@ def exit_status_for(error: FastKVError) -> Exit:
     return Exit.USAGE if isinstance(error, (ConfigError, RequestError)) else Exit.FAILED
 
 
+def covered_shard() -> str:
+    """Return the name of the one shard that the output is about, or an empty string."""
+    context = click.get_current_context(silent=True)
+    return str(context.meta.get(COVERED_SHARD, "")) if context else ""
+
+
 def print_json(value: Any) -> None:
-    """Print a JSON document on one line, in UTF-8 regardless of the terminal's encoding."""
+    """Print a JSON document on one line, in UTF-8 regardless of the terminal's encoding, with the shard it covers."""
+    if isinstance(value, dict) and (shard := covered_shard()):
+        value = {"shard": shard, **value}
     click.echo(dumps(value))
 
 

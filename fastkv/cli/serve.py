@@ -11,11 +11,13 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import node_options
 from fastkv.cli.output import exit_on_error
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.config import load_config
 
 
 @click.command()
 @node_options
+@shard_scope(Scope.NO_CLUSTER)
 def serve(config: Path | None, **flags: object) -> None:
     """Run one node.
 

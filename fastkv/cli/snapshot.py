@@ -16,6 +16,7 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, Seconds, config_option, data_dir_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, progress_bar
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.stages import show_stages
 from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
@@ -82,6 +83,7 @@ def snapshot() -> None:
     help="How long a node may take to create the snapshot.",
 )
 @json_option
+@shard_scope(Scope.ONE)
 def save(
     file: Path | str | None,
     directory: Path | None,
@@ -107,7 +109,8 @@ def save(
       fastkv snapshot save --directory /backup --keep 14
       fastkv snapshot save - | gzip > cluster.fkvbackup.gz
     """
-    from fastkv.cli.backup_source import fetch_backup
+    from fastkv.cli.backup_source import CONNECT_TIMEOUT_S, fetch_backup
+    from fastkv.cli.shard_choice import select_shard
     from fastkv.offline import backup_files
 
     if (file is None) == (directory is None):
@@ -116,7 +119,11 @@ def save(
         raise click.UsageError("--keep requires --directory, and --archive requires --keep")
     if archive is not None:
         require_server("--archive")
-    fetch = partial(fetch_backup, endpoints, cluster, stale, timeout_s)
+
+    def fetch(receive: Callable[..., dict[str, Any]]) -> dict[str, Any]:
+        source = select_shard(endpoints, CONNECT_TIMEOUT_S, cluster=cluster, must_answer=False)
+        return fetch_backup(source.endpoints, cluster or source.name, stale, timeout_s, receive)
+
     if isinstance(file, str):
         _save_to_output(fetch, as_json)
         return
@@ -183,6 +190,7 @@ def _open_input(file: Path | str) -> Iterator[Path | Pipe]:
 @snapshot.command()
 @click.argument("file", type=PathOrDash(dir_okay=False))
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def status(file: Path | str, as_json: bool) -> None:
     """Verify the backup or etcd snapshot FILE and describe its contents. Does not need a cluster.
 
@@ -233,6 +241,7 @@ def _print_warnings(described: dict[str, Any]) -> None:
 @click.argument("output", type=NonEmptyPath(dir_okay=False))
 @click.option("--partial", "is_partial", is_flag=True, help="Leave out Redis collections and databases other than 0.")
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def to_etcd(backup: Path, output: Path, is_partial: bool, as_json: bool) -> None:
     """Convert BACKUP into the etcd snapshot OUTPUT, for `etcdutl snapshot restore`. Does not need a cluster.
 
@@ -303,6 +312,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
 @click.option("--standby", is_flag=True, help="Create the standby of a split; see `fastkv shard split`.")
 @click.option("--yes", is_flag=True, help="Do not prompt when restoring from a node's data directory.")
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def restore(
     file: Path | str | None,
     schema: str | None,

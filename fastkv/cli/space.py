@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from typing import Any
 
 import click
@@ -10,7 +11,9 @@ import click
 from fastkv.cli.client_factory import connect, selected_db
 from fastkv.cli.node_status import member_addresses
 from fastkv.cli.options import Seconds, cluster_options, db_option, endpoints_option, json_option
-from fastkv.cli.output import exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
+from fastkv.cli.output import Exit, exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
+from fastkv.cli.shard_choice import each_shard
 from fastkv.errors import FastKVError
 
 POLICIES = ("noeviction", "volatile-ttl", "volatile-lru", "volatile-random", "allkeys-lru", "allkeys-random")
@@ -32,6 +35,7 @@ def quota() -> None:
 
 @quota.command(name="list")
 @cluster_options
+@shard_scope(Scope.ONE)
 def list_quotas(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List the live bytes, quota and eviction policy of the cluster and of each database in use.
 
@@ -47,6 +51,7 @@ def list_quotas(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @db_option("The database. Without it, the quota is for the whole cluster.")
 @click.option("--policy", type=click.Choice(POLICIES), help="Which keys the database evicts to stay within the quotas.")
 @cluster_options
+@shard_scope(Scope.ONE, changes=True)
 def set_quota(size: str | None, policy: str | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Set a quota of SIZE, such as 500MiB, or an eviction policy. A SIZE of 0 removes the quota.
 
@@ -88,6 +93,7 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
     metavar="SECONDS", help="How long to wait for each node. The node continues after that.",
 )  # fmt: skip
 @json_option
+@shard_scope(Scope.ONE, repeats=True)
 def defrag(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Return the space of deleted data to the disk, on one member after another. They keep serving.
 
@@ -97,22 +103,27 @@ def defrag(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv defrag
     """
+    status_timeout_s = min(timeout_s, STATUS_TIMEOUT_S)
+    status = Exit.DONE
     with exit_on_error(as_json=as_json):
-        addresses = asyncio.run(member_addresses(endpoints, min(timeout_s, STATUS_TIMEOUT_S)))
-    failure: FastKVError | None = None
-    for address in map(str, addresses):
-        try:
-            with connect(address, timeout=min(timeout_s, STATUS_TIMEOUT_S), follow_leader=False) as kv:
-                kv.status()     # so that an unreachable node does not take the whole timeout
-                result = kv.admin({"do": "defrag"}, timeout=timeout_s)
-        except FastKVError as error:
-            failure = error
-            print_error(f"{address}: {error}", error.code, as_json=as_json)
-            continue
-        if as_json:
-            print_json(result)
-        else:
-            before, after = format_size(result["bytes_before"]), format_size(result["bytes_after"])
-            click.echo(f"{result['node']}: the store went from {before} to {after}")
-    if failure is not None:
-        raise SystemExit(exit_status_for(failure))
+        for shard_endpoints in each_shard(endpoints, status_timeout_s):
+            for address in asyncio.run(member_addresses(shard_endpoints, status_timeout_s)):
+                status = _defragment(str(address), timeout_s, as_json) or status
+    sys.exit(status)
+
+
+def _defragment(address: str, timeout_s: float, as_json: bool) -> Exit:
+    """Defragment one node, print the result or the error, and return the exit status."""
+    try:
+        with connect(address, timeout=min(timeout_s, STATUS_TIMEOUT_S), follow_leader=False) as kv:
+            kv.status()     # so that an unreachable node does not take the whole timeout
+            result = kv.admin({"do": "defrag"}, timeout=timeout_s)
+    except FastKVError as error:
+        print_error(f"{address}: {error}", error.code, as_json=as_json)
+        return exit_status_for(error)
+    if as_json:
+        print_json(result)
+    else:
+        before, after = format_size(result["bytes_before"]), format_size(result["bytes_after"])
+        click.echo(f"{result['node']}: the store went from {before} to {after}")
+    return Exit.DONE

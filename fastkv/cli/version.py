@@ -8,11 +8,13 @@ import click
 
 from fastkv.cli.options import json_option
 from fastkv.cli.output import print_json
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.version import PROTOCOL_VERSION, __version__
 
 
 @click.command()
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def version(as_json: bool) -> None:
     """Print the fastkv version.
 

@@ -18,6 +18,7 @@ from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import data_options
 from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_error
 from fastkv.cli.raw_args import ExecCommand
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.subprocesses import encode_variable, run, until_stopped
 from fastkv.client import Change, ClientClosed
 
@@ -30,6 +31,7 @@ from fastkv.client import Change, ClientClosed
 @click.option("--prev", "--former", "prev", is_flag=True, help="Also print the previous value of each changed key.")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @data_options
+@shard_scope(Scope.KEY)
 def watch(
     key: str | None,
     prefix: str | None,

@@ -19,6 +19,7 @@ from fastkv.config import NodeConfig
 from fastkv.kv.auth import AuthDocument
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node, NodeStatus
+from fastkv.node.cluster.admin import AdminCallback
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
 from fastkv.service.diagnostics import reports
@@ -37,6 +38,7 @@ from fastkv.service.shards.service import ShardService
 from fastkv.service.status_reports import StatusReports, StatusSources
 from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
 from fastkv.wire.peer import encode_publish
+from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
 
 ADMIN_PERMISSIONS = {"rules": "users", "access": "users", "quotas": "status", **reports.PERMISSIONS}
 """The permission for each administrative request that does not need `members`."""
@@ -176,6 +178,9 @@ class NodeService:
         responses. An error is `{"error": text}`.
         """
         action = request.get("do")
+        scope = ADMIN_SCOPES.get(str(action))
+        if scope == Scope.ONE:
+            deliver = partial(self._deliver_labelled, deliver)
         if action == "members":
             self._node.admin(request, deliver)
             return
@@ -188,6 +193,8 @@ class NodeService:
                 deliver(status, {"error": status_message(status).decode()})
             elif not caller.has_permission(needed := ADMIN_PERMISSIONS.get(str(action), "members")):
                 deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, needed).decode()})
+            elif scope is None:
+                deliver(Status.INVALID_REQUEST, {"error": f'"do" must be one of {", ".join(ADMIN_SCOPES)}'})
             elif action == "rules" and request.get("required") and (obstacle := self._obstacle_to_auth()):
                 deliver(Status.CHANGE_REFUSED, {"error": obstacle})
             elif action == "rules":
@@ -206,6 +213,9 @@ class NodeService:
                 self._node.admin(request, deliver)
 
         self.encoded.confirm_permissions(confirmed)
+
+    def _deliver_labelled(self, deliver: AdminCallback, status: int, response: dict[str, Any]) -> None:
+        deliver(status, self.shards.label(response))
 
     def _obstacle_to_auth(self) -> str:
         """Return why authentication cannot be turned on online, or an empty string."""

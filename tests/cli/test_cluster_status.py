@@ -8,9 +8,16 @@ from typing import Any
 import pytest
 
 import fastkv.cli.node_status
+import fastkv.cli.shard_choice
 from fastkv.cli.local_cluster.readiness import leader_of
 from fastkv.errors import FastKVError, Unavailable
 from tests.cli.in_process import run
+
+
+@pytest.fixture(autouse=True)
+def _unsharded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the search for shards from connecting to the invented addresses."""
+    monkeypatch.setattr(fastkv.cli.shard_choice, "each_shard", lambda endpoints, timeout_s: [endpoints])
 
 
 def said(own: str, state: str, leader: str | None, term: int = 3) -> dict[str, Any]:

@@ -147,7 +147,7 @@ def test_http_routes(node: Node, slash: bytes) -> None:
     allowed = {
         name
         for path, route in table.items()
-        for method, (name, _) in route.methods.items()
+        for method, (name, _, _) in route.methods.items()
         if method != b"HEAD"
         and node.request(method.decode(), path.decode(), HTTP_BODIES.get(name), {"Content-Type": "application/json"})[0]
         != 403

@@ -82,7 +82,7 @@ def test_the_page_lists_what_there_is() -> None:
 
 def test_every_operation_is_on_the_page() -> None:
     text = PAGE.read_text()
-    routes = {op for route in (KEY, MEMBER, *ROUTES.values()) for op, _ in route.methods.values()}
+    routes = {method.op for route in (KEY, MEMBER, *ROUTES.values()) for method in route.methods.values()}
     named = {request_metrics.OTHER, *request_metrics._OPS.values(), *routes}
     assert {op for op in named if f"`{op}`" not in text and not op.startswith("redis_")} == set()
 

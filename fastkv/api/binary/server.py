@@ -348,7 +348,7 @@ class BinaryServer:
         elif opcode == Opcode.BACKUP:
             self._backup(connection, request_id, body)
         elif opcode == Opcode.STATUS:
-            report = self._service.reports.status_with_leader()
+            report = self._service.shards.label(self._service.reports.status_with_leader())
             self._reply(connection, request_id, opcode, Status.OK, orjson.dumps(report))
         else:
             self._reply(connection, request_id, opcode, Status.UNKNOWN_OPCODE, f"unknown opcode {opcode:#x}".encode())
@@ -385,7 +385,7 @@ class BinaryServer:
         except ValueError as error:
             self._reply(connection, request_id, Opcode.LOG, Status.INVALID_REQUEST, str(error).encode())
         else:
-            response = orjson.dumps(self._service.reports.log(first, limit))
+            response = orjson.dumps(self._service.shards.label(self._service.reports.log(first, limit)))
             self._reply(connection, request_id, Opcode.LOG, Status.OK, response)
 
     def _backup(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from fastkv.api.http.params import MAX_REVISION, Params
 from fastkv.api.http.request import Context, Request
-from fastkv.api.http.responses import METRICS, NO_STORE, RETRY_AFTER, HttpError, json_body
+from fastkv.api.http.responses import METRICS, NO_STORE, RETRY_AFTER, HttpError
 from fastkv.version import __version__
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES
 
@@ -146,7 +146,7 @@ def metrics(context: Context, request: Request) -> None:
 
 def _respond_health(request: Request, report: dict[str, Any], body: dict[str, Any]) -> None:
     if report["status"] == "ok":
-        request.respond(200, json_body(body))
+        request.respond_json(200, body)
         return
     failed = [name for name, passed in report["checks"].items() if not passed]
     message = f"this node is not ready; failed health checks: {', '.join(failed)}"

@@ -6,6 +6,7 @@ import logging
 import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, TypeVar
+from urllib.parse import quote
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
 from fastkv.api.http.parser import RequestParsed
@@ -155,6 +156,7 @@ class Request:
         "produce",
         "query",
         "rate_limiters",
+        "shard",
         "started",
         "streaming",
         "value",
@@ -176,6 +178,8 @@ class Request:
         self.failure = parsed.failure
         self.op = "other"
         """The operation label in the metrics."""
+        self.shard = ""
+        """The shard that the response names, because it covers no other."""
         self.started = 0.0
         self.has_waited = False
         """Whether it has waited for a change, for a requested time or for its client. It is then not timed."""
@@ -275,6 +279,8 @@ class Request:
         code: str = "OK",
     ) -> None:
         """Send the response. `headers` are complete lines; `code` is the result label in the metrics."""
+        if self.shard:
+            headers += b"X-Fastkv-Shard: %b\r\n" % quote(self.shard, safe="").encode()
         top = head(
             status,
             content_type,
@@ -288,6 +294,8 @@ class Request:
 
     def respond_json(self, status: int, value: object, *, headers: bytes = b"", code: str = "OK") -> None:
         """Send a JSON response."""
+        if self.shard and isinstance(value, dict):
+            value = {"shard": self.shard, **value}
         self.respond(status, json_body(value), headers=headers, code=code)
 
     def fail(self, error: HttpError) -> None:

@@ -24,59 +24,102 @@ from fastkv.api.http import (
 from fastkv.api.http.auth import authenticate
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
+from fastkv.wire.shard_scope import Scope
 
 Handler = Callable[[Context, Request], None]
 
 
-class Route(NamedTuple):
-    """One resource: for each method, the operation label in the metrics and the handler."""
+class Method(NamedTuple):
+    """One method of a route."""
 
-    methods: Mapping[bytes, tuple[str, Handler]]
+    op: str
+    """The operation label in the metrics."""
+    handler: Handler
+    scope: Scope
+    """What it covers in a sharded deployment. If that is only `Scope.ONE`, `handle` names the shard."""
+
+
+class Route(NamedTuple):
+    """One resource."""
+
+    methods: Mapping[bytes, Method]
     allow: bytes
     """The Allow header of a 405 response."""
 
 
-def _route(**handlers: tuple[str, Handler]) -> Route:
-    methods = {method.encode(): handler for method, handler in handlers.items()}
+def _route(**declared: tuple[str, Handler, Scope]) -> Route:
+    methods = {name.encode(): Method(op, handler, scope) for name, (op, handler, scope) in declared.items()}
     if b"GET" in methods:
         methods[b"HEAD"] = methods[b"GET"]
     return Route(methods, b"Allow: %b\r\n" % b", ".join(sorted(methods)))
 
 
 KEY_PREFIX: Final = b"/kv/"
-KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", kv.post))
-ELEMENTS = _route(GET=("elements", elements.list_elements), POST=("element_edit", element_edits.edit))
-GROUPS = _route(GET=("groups", consumer_groups.list_groups))
-LEASE = _route(
-    GET=("lease_show", leases.lease),
-    PUT=("lease_keep_alive", leases.keep_alive),
-    DELETE=("lease_revoke", leases.revoke),
+KEY = _route(
+    GET=("get", kv.get, Scope.KEY),
+    PUT=("put", kv.put, Scope.KEY),
+    DELETE=("delete", kv.delete, Scope.KEY),
+    POST=("incr", kv.post, Scope.KEY),
 )
-MEMBER = _route(PUT=("member_update", members.update), DELETE=("member_remove", members.remove))
-PROMOTION = _route(POST=("member_promote", members.promote))
+ELEMENTS = _route(
+    GET=("elements", elements.list_elements, Scope.KEY),
+    POST=("element_edit", element_edits.edit, Scope.KEY),
+)
+GROUPS = _route(GET=("groups", consumer_groups.list_groups, Scope.KEY))
+LEASE = _route(
+    GET=("lease_show", leases.lease, Scope.ALL),        # no shard has any
+    PUT=("lease_keep_alive", leases.keep_alive, Scope.REFUSED),
+    DELETE=("lease_revoke", leases.revoke, Scope.REFUSED),
+)
+MEMBER = _route(
+    PUT=("member_update", members.update, Scope.ONE),
+    DELETE=("member_remove", members.remove, Scope.ONE),
+)
+PROMOTION = _route(POST=("member_promote", members.promote, Scope.ONE))
 ROUTES: dict[bytes, Route] = {
-    b"/": _route(GET=("root", cluster.root)),
-    b"/kv": _route(GET=("scan", scan.list_keys), DELETE=("delete_prefix", delete_range.delete_prefix)),
-    b"/tree": _route(GET=("tree", tree.list_tree)),
-    b"/lease": _route(GET=("leases", leases.leases), POST=("lease", leases.grant)),
-    b"/watch": _route(GET=("watch", watch.watch)),
-    b"/txn": _route(POST=("txn", txn.transact)),
-    b"/cluster/status": _route(GET=("cluster_status", cluster.status)),
-    b"/cluster/overview": _route(GET=("cluster_overview", cluster.overview)),
-    b"/cluster/leader": _route(GET=("cluster_leader", cluster.leader), POST=("transfer", members.transfer)),
-    b"/cluster/members": _route(GET=("members", members.members), POST=("member_add", members.add)),
-    b"/cluster/access": _route(GET=("access", members.access), POST=("access_change", members.change_access)),
-    b"/cluster/quotas": _route(GET=("quotas", members.quotas), POST=("quota_set", members.set_quota)),
-    **{f"/cluster/{name}".encode(): _route(GET=(name, diagnosis.report)) for name in diagnosis.PARAMS},
-    b"/cluster/settings": _route(GET=("settings", diagnosis.report), POST=("configure", diagnosis.configure)),
-    b"/defrag": _route(POST=("defrag", members.defragment)),
-    b"/cluster/nodes": _route(GET=("cluster_nodes", cluster.nodes)),
-    b"/cluster/log": _route(GET=("log", cluster.log)),
-    b"/health": _route(GET=("health", cluster.health)),
-    b"/livez": _route(GET=("livez", cluster.livez)),
-    b"/readyz": _route(GET=("readyz", cluster.readyz)),
-    b"/metrics": _route(GET=("metrics", cluster.metrics)),
-    **{path: _route(GET=("console", console.page)) for path in console.BY_PATH},
+    b"/": _route(GET=("root", cluster.root, Scope.ONE)),
+    b"/kv": _route(
+        GET=("scan", scan.list_keys, Scope.KEY | Scope.ONE | Scope.ALL),
+        DELETE=("delete_prefix", delete_range.delete_prefix, Scope.KEY | Scope.ALL),
+    ),
+    b"/tree": _route(GET=("tree", tree.list_tree, Scope.KEY | Scope.ONE)),
+    b"/lease": _route(
+        GET=("leases", leases.leases, Scope.ALL),
+        POST=("lease", leases.grant, Scope.REFUSED),
+    ),
+    b"/watch": _route(GET=("watch", watch.watch, Scope.KEY)),
+    b"/txn": _route(POST=("txn", txn.transact, Scope.KEY)),
+    b"/cluster/status": _route(GET=("cluster_status", cluster.status, Scope.ONE)),
+    b"/cluster/overview": _route(GET=("cluster_overview", cluster.overview, Scope.ONE)),
+    b"/cluster/leader": _route(
+        GET=("cluster_leader", cluster.leader, Scope.ONE),
+        POST=("transfer", members.transfer, Scope.ONE),
+    ),
+    b"/cluster/members": _route(
+        GET=("members", members.members, Scope.ONE),
+        POST=("member_add", members.add, Scope.ONE),
+    ),
+    b"/cluster/access": _route(
+        GET=("access", members.access, Scope.ONE),
+        POST=("access_change", members.change_access, Scope.ALL),
+    ),
+    b"/cluster/quotas": _route(
+        GET=("quotas", members.quotas, Scope.ONE),
+        POST=("quota_set", members.set_quota, Scope.ONE),
+    ),
+    **{f"/cluster/{name}".encode(): _route(GET=(name, diagnosis.report, Scope.ONE)) for name in diagnosis.PARAMS},
+    b"/cluster/settings": _route(
+        GET=("settings", diagnosis.report, Scope.ONE),
+        POST=("configure", diagnosis.configure, Scope.ONE),
+    ),
+    b"/defrag": _route(POST=("defrag", members.defragment, Scope.ONE)),
+    b"/cluster/nodes": _route(GET=("cluster_nodes", cluster.nodes, Scope.ONE)),
+    b"/cluster/log": _route(GET=("log", cluster.log, Scope.ONE)),
+    b"/health": _route(GET=("health", cluster.health, Scope.ONE)),
+    b"/livez": _route(GET=("livez", cluster.livez, Scope.ONE)),
+    b"/readyz": _route(GET=("readyz", cluster.readyz, Scope.ONE)),
+    b"/metrics": _route(GET=("metrics", cluster.metrics, Scope.ONE)),
+    **{path: _route(GET=("console", console.page, Scope.ONE)) for path in console.BY_PATH},
 }
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """Health probes. Load balancers and orchestrators call these without authenticating."""
@@ -121,7 +164,9 @@ def handle(context: Context, request: Request) -> None:
         method = route.methods.get(request.method)
         if method is None:
             raise HttpError(405, "METHOD_NOT_ALLOWED", "method not allowed for this route", headers=route.allow)
-        request.op, handler = method
+        request.op, handler, scope = method
+        if scope is Scope.ONE:
+            request.shard = context.service.shards.name
         if not request.is_safe and b"origin" in request.headers:
             reject_cross_origin(request.headers)
         if request.path in PROBES:

@@ -26,6 +26,7 @@ from fastkv.cli.import_export.shard_sources import each_shard, find_shards
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard.clusters import endpoints_of
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
@@ -66,6 +67,7 @@ def _parse_target(context: click.Context, parameter: click.Parameter, text: str 
 @consistency_option
 @db_option("Export only this database. [default: all]")
 @cluster_options
+@shard_scope(Scope.ALL)
 def export(
     prefix: str,
     file: Path | None,

@@ -37,6 +37,7 @@ from fastkv.cli.import_export.redis_url import names_server
 from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, argument_bytes, exit_on_error, print_json, progress_bar
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
@@ -94,6 +95,7 @@ class _Selection(NamedTuple):
 @click.option("--source-db", type=click.IntRange(min=0), metavar="N", help="Read only this database of the source.")
 @db_option("Write the keys to this database. [default: the database that each key has in the source]")
 @cluster_options
+@shard_scope(Scope.ALL | Scope.REFUSED)
 def import_(
     file: Path | str,
     kind: Format,

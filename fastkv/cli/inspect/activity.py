@@ -12,6 +12,7 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.inspect.formatting import text_of
 from fastkv.cli.options import Quantity, cluster_options
 from fastkv.cli.output import exit_on_error, format_size, print_json, print_table, warn_of_missing
+from fastkv.cli.scope import Scope, shard_scope
 
 REQUEST_CHARS = 160
 
@@ -45,6 +46,7 @@ CLIENT_COLUMNS = {name.upper(): _plain(name) for name in ("node", "api", "addres
 )
 @limit_option(100)
 @cluster_options
+@shard_scope(Scope.ONE)
 def hot_keys(seconds: int, limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Count reads and writes for a few seconds, and show the keys that have the most.
 
@@ -62,6 +64,7 @@ def hot_keys(seconds: int, limit: int, endpoints: str, timeout_s: float, as_json
 @click.command(name="slowlog")
 @limit_option(1000)
 @cluster_options
+@shard_scope(Scope.ONE)
 def slow_log(limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the slowest recent requests of all APIs, with their clients and scripts.
 
@@ -81,6 +84,7 @@ def slow_log(limit: int, endpoints: str, timeout_s: float, as_json: bool) -> Non
 @click.command()
 @limit_option(1000)
 @cluster_options
+@shard_scope(Scope.ONE)
 def clients(limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """List the connections of all APIs: first those that buffer the most, then the most recently active.
 

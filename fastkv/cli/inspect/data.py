@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, watch_option
+from fastkv.cli.node_report import report_nodes
 from fastkv.cli.options import db_option, endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json, print_table
+from fastkv.cli.output import Exit, argument_bytes, as_fields, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.errors import FastKVError
 
 if TYPE_CHECKING:
@@ -30,6 +33,7 @@ DIFFERENCES_SHOWN = 1000
 @timeout_option
 @watch_option
 @json_option
+@shard_scope(Scope.ONE, repeats=True)
 def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
     """Show each node's data and check that the nodes agree.
 
@@ -44,18 +48,16 @@ def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: flo
       fastkv inspect data --prefix user: --limit 1000
     """
 
-    def show_once() -> Exit:
-        with exit_on_error(as_json=as_json):
-            view = asyncio.run(_compare_nodes(endpoints, timeout_s, argument_bytes(prefix), limit))
-        if as_json:
-            print_json(view)
-        else:
-            _show(view)
-        if not view["agree"]:
-            return Exit.FAILED
-        return Exit.UNREACHABLE if "unread" in view else Exit.DONE
+    def collect(addresses: str) -> dict[str, Any]:
+        return asyncio.run(_compare_nodes(addresses, timeout_s, argument_bytes(prefix), limit))
 
-    run_or_repeat(show_once, every_s)
+    run_or_repeat(partial(report_nodes, endpoints, timeout_s, collect, _show, _exit_status, as_json=as_json), every_s)
+
+
+def _exit_status(view: dict[str, Any]) -> Exit:
+    if not view["agree"]:
+        return Exit.FAILED
+    return Exit.UNREACHABLE if "unread" in view else Exit.DONE
 
 
 async def _compare_nodes(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> dict[str, Any]:

@@ -11,6 +11,7 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, Seconds, json_option
 from fastkv.cli.output import Exit, fail, print_json
+from fastkv.cli.scope import Scope, shard_scope
 
 if TYPE_CHECKING:
     from fastkv.offline.disk_benchmark import SyncLatency
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 @click.option("--seconds", type=Seconds(min=0.1, max=3600), default=10.0, show_default=True,
               help="Duration of the measurement.")  # fmt: skip
 @json_option
+@shard_scope(Scope.NO_CLUSTER)
 def disk(directory: Path, seconds: float, as_json: bool) -> None:
     """Measure fsync latency in DIRECTORY and recommend Raft timeouts.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -9,8 +10,10 @@ import click
 
 from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, watch_option
 from fastkv.cli.installation import require_server
+from fastkv.cli.node_report import report_nodes
 from fastkv.cli.options import NonEmptyPath, endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.stages import show_stages
 from fastkv.errors import FastKVError
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES
@@ -30,6 +33,7 @@ HEADINGS = ("index", "term", "kind", "bytes", "key", "")
 @timeout_option
 @watch_option
 @json_option
+@shard_scope(Scope.ONE, repeats=True)
 def raft(
     first: int | None, limit: int, data_dir: Path | None, endpoints: str, timeout_s: float, every_s: float | None,
     as_json: bool,
@@ -44,42 +48,51 @@ def raft(
       fastkv inspect raft --first 1000 --limit 100
       fastkv inspect raft --data-dir data/cluster/node-1
     """
-
-    def show_once() -> Exit:
-        with exit_on_error(as_json=as_json):
-            start = first or 0
-            logs = (
-                _offline(data_dir, start, limit, as_json) if data_dir else _online(endpoints, timeout_s, start, limit)
-            )
-        if as_json:
-            print_json({"logs": logs})
-        else:
-            for log in logs:
-                _show(log)
-        return Exit.UNREACHABLE if any("error" in log for log in logs) else Exit.DONE
-
+    if data_dir is not None:
+        if click.get_current_context().meta["fastkv.shard"] is not None:
+            raise click.UsageError("--data-dir and --shard are mutually exclusive")
+        show_once = partial(_report_offline, data_dir, first or 0, limit, as_json)
+    else:
+        collect = partial(_read_online, timeout_s=timeout_s, first=first or 0, limit=limit)
+        show_once = partial(report_nodes, endpoints, timeout_s, collect, _show_all, _exit_status, as_json=as_json)
     run_or_repeat(show_once, every_s)
 
 
-def _online(endpoints: str, timeout_s: float, first: int, limit: int) -> list[dict[str, Any]]:
+def _exit_status(view: dict[str, Any]) -> Exit:
+    return Exit.UNREACHABLE if any("error" in log for log in view["logs"]) else Exit.DONE
+
+
+def _read_online(endpoints: str, timeout_s: float, first: int, limit: int) -> dict[str, Any]:
     from fastkv.cli.node_status import member_statuses, query_endpoints
 
     if "," in endpoints:
         endpoints = ",".join(member_statuses(endpoints, timeout_s))
     results = query_endpoints(endpoints, timeout_s, lambda client: client.log(first, limit))
-    return [
+    logs = [
         {"address": endpoint, "error": str(result), "code": result.code}
         if isinstance(result, FastKVError)
         else {"address": endpoint, **result}
         for endpoint, result in results.items()
     ]
+    return {"logs": logs}
 
 
-def _offline(directory: Path, first: int, limit: int, as_json: bool) -> list[dict[str, Any]]:
+def _report_offline(directory: Path, first: int, limit: int, as_json: bool) -> Exit:
     require_server("--data-dir")
     from fastkv.offline.wal_dump import read_log
 
-    return [read_log(directory, first, limit, show_stages(quiet=as_json))]
+    with exit_on_error(as_json=as_json):
+        log = read_log(directory, first, limit, show_stages(quiet=as_json))
+    if as_json:
+        print_json({"logs": [log]})
+    else:
+        _show(log)
+    return Exit.DONE
+
+
+def _show_all(view: dict[str, Any]) -> None:
+    for log in view["logs"]:
+        _show(log)
 
 
 def _show(log: dict[str, Any]) -> None:

@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from fastkv.cli.node_report import report_nodes
 from fastkv.cli.options import data_options
-from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
+from fastkv.cli.output import Exit, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.errors import FastKVError, Moved, OutcomeUnknown
 
 if TYPE_CHECKING:
@@ -26,6 +28,7 @@ MAX_KEYS = 1000
 
 @click.command(name="test")
 @data_options
+@shard_scope(Scope.ONE, repeats=True)
 def smoke_test(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Write a key through each node, read it on every node, and delete it.
 
@@ -35,20 +38,26 @@ def smoke_test(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv inspect test
     """
-    with exit_on_error(as_json=as_json):
-        steps = asyncio.run(_test_all(endpoints, timeout_s))
-    passed = all(step["passed"] for step in steps)
-    if as_json:
-        print_json({"passed": passed, "steps": steps})
-    else:
-        rows = [
-            ([step["step"], step["node"], "passed" if step["passed"] else "FAILED", step["found"]],
-             "green" if step["passed"] else "red")
-            for step in steps
-        ]
-        print_table(("step", "node", "", "found"), rows)
-        click.echo("every node accepts writes and reads them back" if passed else "at least one step FAILED")
-    sys.exit(Exit.DONE if passed else Exit.FAILED)
+
+    def collect(addresses: str) -> dict[str, Any]:
+        steps = asyncio.run(_test_all(addresses, timeout_s))
+        return {"passed": all(step["passed"] for step in steps), "steps": steps}
+
+    sys.exit(report_nodes(endpoints, timeout_s, collect, _show, _exit_status, as_json=as_json))
+
+
+def _exit_status(view: dict[str, Any]) -> Exit:
+    return Exit.DONE if view["passed"] else Exit.FAILED
+
+
+def _show(view: dict[str, Any]) -> None:
+    rows = [
+        ([step["step"], step["node"], "passed" if step["passed"] else "FAILED", step["found"]],
+         "green" if step["passed"] else "red")
+        for step in view["steps"]
+    ]
+    print_table(("step", "node", "", "found"), rows)
+    click.echo("every node accepts writes and reads them back" if view["passed"] else "at least one step FAILED")
 
 
 async def _test_all(endpoints: str, timeout_s: float) -> list[Step]:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import click
 
 from fastkv.cli.inspect.formatting import run_or_repeat, watch_option
+from fastkv.cli.node_report import report_nodes
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
+from fastkv.cli.output import Exit, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.errors import FastKVError
 
 HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision", "keys", "log", "engine", "health")
@@ -19,6 +22,7 @@ HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision",
 @timeout_option
 @watch_option
 @json_option
+@shard_scope(Scope.ONE, repeats=True)
 def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
     """Show each node's health and the current leader.
 
@@ -29,19 +33,14 @@ def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: boo
       fastkv inspect status
       fastkv inspect status --watch 1
     """
+    collect = partial(cluster_health, timeout_s=timeout_s)
+    run_or_repeat(partial(report_nodes, endpoints, timeout_s, collect, _show, _exit_status, as_json=as_json), every_s)
 
-    def show_once() -> Exit:
-        with exit_on_error(as_json=as_json):
-            view = cluster_health(endpoints, timeout_s)
-        if as_json:
-            print_json(view)
-        else:
-            _show(view)
-        if view["leader"] is None:
-            return Exit.UNREACHABLE
-        return Exit.DONE if all(node["health"] == "ok" for node in view["nodes"]) else Exit.FAILED
 
-    run_or_repeat(show_once, every_s)
+def _exit_status(view: dict[str, Any]) -> Exit:
+    if view["leader"] is None:
+        return Exit.UNREACHABLE
+    return Exit.DONE if all(node["health"] == "ok" for node in view["nodes"]) else Exit.FAILED
 
 
 def cluster_health(endpoints: str, timeout_s: float) -> dict[str, Any]:

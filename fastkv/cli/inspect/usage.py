@@ -21,6 +21,7 @@ from fastkv.cli.output import (
     print_table,
     progress_bar,
 )
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import Client
 
 MAX_PREFIXES = 10_000
@@ -33,6 +34,7 @@ BY_SIZE = itemgetter("bytes")
 @db_option("Measure only this database. [default: all]")
 @limit_option(1000)
 @cluster_options
+@shard_scope(Scope.ONE)
 def usage(prefix: str, limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the live bytes by database and by the next part of the keys after PREFIX, and the biggest keys.
 

@@ -13,6 +13,7 @@ import click
 
 from fastkv.cli.options import NonEmptyPath, cluster_options
 from fastkv.cli.output import print_json
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.cli.snapshot import exit_on_file_error
 from fastkv.errors import BackupExists, ChangeRefused
@@ -39,6 +40,7 @@ def file_of(directory: Path, name: str) -> Path:
 @click.command()
 @click.argument("directory", type=NonEmptyPath(file_okay=False))
 @cluster_options
+@shard_scope(Scope.ALL)
 def backup(directory: Path, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Back up all shards into the new DIRECTORY, one after the other. The file shards.json is written last.
 

@@ -13,6 +13,7 @@ import click
 
 from fastkv.cli.options import NonEmptyPath, cluster_options, json_option, timeout_option, tls_options
 from fastkv.cli.output import Exit, exit_on_error, format_size, print_json, print_table
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard.backup import MANIFEST, backup, file_of
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.init import initialize
@@ -42,6 +43,7 @@ def shard() -> None:
 @tls_options
 @timeout_option
 @json_option
+@shard_scope(Scope.ALL)
 def init(addresses: tuple[str, ...], undo: bool, timeout_s: float, as_json: bool) -> None:
     """Make clusters shards. Each CLUSTER is the address of one or more of its nodes, separated by commas.
 
@@ -67,6 +69,7 @@ def init(addresses: tuple[str, ...], undo: bool, timeout_s: float, as_json: bool
 
 @shard.command()
 @cluster_options
+@shard_scope(Scope.ALL)
 def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the slots, size and problems of each shard, and how to continue or cancel a split.
 
@@ -103,6 +106,7 @@ def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @tls_options
 @timeout_option
 @json_option
+@shard_scope(Scope.ALL)
 def restore(
     directory: Path, configs: tuple[Path, ...], keep_name: bool, deploy: str | None, base_port: int | None,
     wait_s: float, timeout_s: float, as_json: bool,

@@ -11,6 +11,7 @@ import click
 
 from fastkv.cli.options import NonEmptyPath, Quantity, cluster_options, json_option, timeout_option, tls_options
 from fastkv.cli.output import exit_on_error, print_json
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard import split as steps
 from fastkv.cli.shard.backup import save
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
@@ -59,6 +60,7 @@ async def _begin(clusters: Clusters, source: Shard, slots: str | None) -> Split:
 @lag_option
 @wait_option
 @cluster_options
+@shard_scope(Scope.ALL)
 def run(
     config: Path, name: str, slots: str | None, deploy: str | None, base_port: int | None, directory: Path,
     max_lag_ms: int, wait_s: float, endpoints: str, timeout_s: float, as_json: bool,
@@ -97,6 +99,7 @@ def run(
 @shard_option
 @slots_option
 @cluster_options
+@shard_scope(Scope.ALL)
 def begin(name: str, slots: str | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Record a split. The shard keeps its log for a standby that is restored from a later backup.
 
@@ -121,6 +124,7 @@ def begin(name: str, slots: str | None, endpoints: str, timeout_s: float, as_jso
 @tls_options
 @timeout_option
 @json_option
+@shard_scope(Scope.ALL)
 def finish(standby: str, max_lag_ms: int, wait_s: float, timeout_s: float, as_json: bool) -> None:
     """Move the slots to the cluster at the addresses STANDBY, once it has caught up.
 
@@ -141,6 +145,7 @@ def finish(standby: str, max_lag_ms: int, wait_s: float, timeout_s: float, as_js
 )  # fmt: skip
 @wait_option
 @cluster_options
+@shard_scope(Scope.ALL)
 def cancel(name: str, force: bool, wait_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """End a split whose standby has not taken over. Afterwards, stop the standby and delete its data.
 

@@ -11,6 +11,7 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.options import data_options
 from fastkv.cli.output import Exit, exit_on_error, print_json
 from fastkv.cli.raw_args import read_all
+from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.errors import PreconditionFailed
@@ -18,6 +19,7 @@ from fastkv.errors import PreconditionFailed
 
 @click.command()
 @data_options
+@shard_scope(Scope.KEY)
 def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Execute a transaction from standard input atomically, at one revision.
 

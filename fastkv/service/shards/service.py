@@ -90,6 +90,15 @@ class ShardService:
 
     # -- reports -------------------------------------------------------------------------------------------------------
 
+    @property
+    def name(self) -> str:
+        """This shard's name, or an empty string if the cluster is not sharded."""
+        return "" if self.local.slots is None else self.local.name
+
+    def label(self, response: dict[str, Any]) -> dict[str, Any]:
+        """Return a response that covers only this cluster, with the field `shard` if the cluster is one."""
+        return {"shard": self.name, **response} if self.name else response
+
     def describe(self) -> Description:
         """Describe this cluster."""
         local, slots, (cluster, offline) = self.local, self.local.slots, self.local.describe()

@@ -55,7 +55,7 @@ def test_the_slow_log_shows_every_parameter() -> None:
 
 def test_operation_names_match_the_metrics() -> None:
     every = [*routes.ROUTES.values(), *(each for each in vars(routes).values() if isinstance(each, routes.Route))]
-    counted = {name for route in every for name, _ in route.methods.values()}
+    counted = {method.op for route in every for method in route.methods.values()}
     assert {operation["operationId"] for _, _, operation in operations()} == counted
 
 

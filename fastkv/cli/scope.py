@@ -1,0 +1,55 @@
+"""Declares what a command covers in a sharded deployment. `shard_choice` acts on the declaration."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
+
+import click
+
+from fastkv.cli.options import store_in_context
+from fastkv.wire.shard_scope import Scope as Scope
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+_shard_option = click.option(
+    "--shard", metavar="NAME", expose_value=False, callback=store_in_context,
+    help="The shard to cover, if the cluster is sharded. [default: that of --endpoints]",
+)  # fmt: skip
+
+
+class Declaration(NamedTuple):
+    """The arguments of `shard_scope`."""
+
+    scope: Scope
+    changes: bool
+    repeats: bool
+
+
+def shard_scope(scope: Scope, *, changes: bool = False, repeats: bool = False) -> Callable[[Function], Function]:
+    """Return the decorator that declares a command's scope. Put it directly above the function.
+
+    A command with `Scope.ONE` gets --shard. `client_factory.connect` then connects to one shard, and names it.
+
+    Args:
+        scope: What the command covers.
+        changes: Whether the command changes its shard, and so must be certain which one is meant.
+        repeats: Whether it accepts the endpoints of several shards, and loops over `shard_choice.each_shard`.
+    """
+
+    def declare(function: Function) -> Function:
+        vars(function)["shard_scope"] = Declaration(scope, changes, repeats)
+        return _shard_option(function) if scope == Scope.ONE else function
+
+    return declare
+
+
+def declaration_of(command: click.Command) -> Declaration | None:
+    """Return a command's declaration, or None if it lacks one."""
+    return getattr(command.callback, "shard_scope", None)
+
+
+def current_declaration() -> Declaration | None:
+    """Return the declaration of the running command, or None outside a command."""
+    context = click.get_current_context(silent=True)
+    return declaration_of(context.command) if context else None

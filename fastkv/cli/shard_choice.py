@@ -1,0 +1,168 @@
+"""Finds the shard that --endpoints and --shard select, for the commands that cover one shard, and names it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import click
+
+from fastkv.cli.client_factory import async_client
+from fastkv.cli.node_status import canonical_address, connect_timeout, query_endpoints
+from fastkv.cli.output import COVERED_SHARD
+from fastkv.cli.scope import current_declaration
+from fastkv.client import AsyncClient
+from fastkv.client.addresses import parse_endpoints
+from fastkv.errors import FastKVError
+from fastkv.shard_map import Shard
+from fastkv.wire.shards import Ask, Description
+
+_CHOICE = "fastkv.shard_choice"
+
+
+class Choice(NamedTuple):
+    """A shard, and the addresses at which a command reaches it."""
+
+    name: str
+    """Empty if the cluster is not sharded."""
+    endpoints: str
+    others: tuple[str, ...] = ()
+    """The names of the other shards."""
+
+
+class _Survey(NamedTuple):
+    """What the endpoints have revealed about themselves."""
+
+    answers: dict[str, Description]
+    """By cluster name."""
+    shards: dict[str, Shard]
+    """By name: the clusters that have answered, and the shards that they know."""
+    endpoints: dict[str, list[str]]
+    """By cluster name, in the order given."""
+    unknown: list[str]
+    """The endpoints that have not answered, and that no shard lists."""
+
+    def choose(self, name: str, endpoints: list[str]) -> Choice:
+        """Return the choice of one of the shards."""
+        return Choice(name, ",".join(endpoints), tuple(sorted(self.shards.keys() - {name})))
+
+
+def select_shard(endpoints: str, timeout_s: float, *, cluster: str = "", must_answer: bool = True) -> Choice:
+    """Return the one shard that the running command covers, and name it. Later calls return the same shard.
+
+    Raises UsageError if the endpoints belong to several shards, unless one is named `cluster`. If no endpoint answers,
+    raises FastKVError or, without `must_answer`, returns them unchanged, for the command to report in its own way.
+    """
+    meta = click.get_current_context().meta
+    if _CHOICE not in meta:
+        choices = _find_choices(endpoints, timeout_s, must_answer=must_answer)
+        choice, *more = [each for each in choices if each.name == cluster] or choices
+        if more:
+            names = ", ".join(each.name for each in choices)
+            raise click.UsageError(
+                f"--endpoints has nodes of several shards ({names}), but this command covers one: pass --shard NAME"
+            )
+        meta[_CHOICE] = choice
+        _announce(choice)
+    selected: Choice = meta[_CHOICE]
+    return selected
+
+
+def each_shard(endpoints: str, timeout_s: float) -> Iterator[str]:
+    """Yield the endpoints of each selected shard, after naming it. Yield them unchanged if none answers."""
+    choices = _find_choices(endpoints, timeout_s, must_answer=False)
+    for choice in choices:
+        _announce(choice, is_one_of_several=len(choices) > 1)
+        yield choice.endpoints
+    if len(choices) > 1:
+        del click.get_current_context().meta[COVERED_SHARD]
+
+
+def _announce(choice: Choice, *, is_one_of_several: bool = False) -> None:
+    """Name the shard that the following output is about. `output.print_json` does so for --json."""
+    context = click.get_current_context()
+    context.meta[COVERED_SHARD] = choice.name
+    if context.params.get("as_json"):
+        return
+    if is_one_of_several:
+        click.secho(f"shard {choice.name}:", bold=True)
+    elif choice.others:
+        others = ", ".join(choice.others)
+        click.echo(f"note: this covers only shard {choice.name}; --shard selects another: {others}", err=True)
+    elif choice.name:
+        click.echo(f"note: this covers only shard {choice.name}", err=True)
+
+
+def _find_choices(endpoints: str, timeout_s: float, *, must_answer: bool) -> list[Choice]:
+    """Return the shard that --shard names or, without that option, each shard that has one of the endpoints."""
+    wanted = click.get_current_context().meta.get("fastkv.shard")
+    must_answer = must_answer or wanted is not None
+    try:
+        first = asyncio.run(_describe_any(endpoints, timeout_s if must_answer else connect_timeout(timeout_s)))
+    except FastKVError:
+        if must_answer:
+            raise
+        first = None
+    if first is None:
+        if wanted is not None:
+            raise click.UsageError(f"cannot select shard {wanted!r}: the cluster at {endpoints} is not sharded")
+        return [Choice("", endpoints)]
+    survey = _survey(endpoints, first, timeout_s)
+    return _choose_by_endpoints(survey) if wanted is None else [_choose_by_name(survey, wanted)]
+
+
+def _choose_by_name(survey: _Survey, name: str) -> Choice:
+    if name not in survey.shards:
+        raise click.UsageError(f"shard {name!r} not found; the shards are {', '.join(sorted(survey.shards))}")
+    # An endpoint that has answered may be the only way to its shard, as with a mapped port.
+    return survey.choose(name, survey.endpoints[name] if name in survey.answers else survey.shards[name].addresses)
+
+
+def _choose_by_endpoints(survey: _Survey) -> list[Choice]:
+    (name, endpoints), *others = survey.endpoints.items()
+    first = survey.choose(name, [*endpoints, *survey.unknown])
+    declaration = current_declaration()
+    is_change = declaration is not None and declaration.changes
+    # A silent endpoint may be an alias of a member that is down. Otherwise it may be the shard that was meant.
+    if is_change and not others and first.others and len(survey.unknown) > len(survey.answers[name].offline):
+        raise click.UsageError(
+            f"no answer from {', '.join(survey.unknown)}, which may belong to another shard than {name}: "
+            "pass --shard NAME"
+        )
+    return [first, *(survey.choose(*other) for other in others)]
+
+
+def _survey(endpoints: str, first: Description, timeout_s: float) -> _Survey:
+    """Find the cluster of each endpoint. Ask those that `first` does not list, which may be aliases."""
+    addresses = [str(address) for address in parse_endpoints(endpoints)]
+    shards = {shard.name: shard for shard in (*first.shards, first.cluster)}
+    owners = {canonical_address(address): shard.name for shard in shards.values() for address in shard.addresses}
+    if len(addresses) == 1:
+        owners[canonical_address(addresses[0])] = first.cluster.name
+    answers = {first.cluster.name: first}
+    if unlisted := [address for address in addresses if canonical_address(address) not in owners]:
+        for address, found in query_endpoints(",".join(unlisted), timeout_s, _describe).items():
+            if isinstance(found, Description):
+                owners[canonical_address(address)] = found.cluster.name
+                answers[found.cluster.name] = found
+                shards[found.cluster.name] = found.cluster
+    survey = _Survey(answers, shards, endpoints={}, unknown=[])
+    for address in addresses:
+        if (owner := owners.get(canonical_address(address))) is None:
+            survey.unknown.append(address)
+        else:
+            survey.endpoints.setdefault(owner, []).append(address)
+    if first.cluster.name not in survey.endpoints:      # its node has answered once, but not again
+        survey.endpoints[first.cluster.name] = first.cluster.addresses
+    return survey
+
+
+async def _describe_any(endpoints: str, timeout_s: float) -> Description | None:
+    """Describe the cluster of whichever endpoint answers, or return None if that is not sharded."""
+    async with async_client(endpoints, timeout=timeout_s, follow_leader=False, db=0) as kv:
+        return await _describe(kv) if (await kv.status()).get("shards") else None
+
+
+async def _describe(kv: AsyncClient) -> Description:
+    return await kv._router.seed.describe(None, Ask.DESCRIPTION)        # this needs no leader

@@ -1,0 +1,74 @@
+"""What a request covers in a sharded deployment, and that declaration for each request of the binary protocol.
+
+HTTP routes declare theirs in `api.http.routes`, and commands with `cli.scope.shard_scope`.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from fastkv.codec import Opcode
+
+
+class Scope(enum.Flag):
+    """What a request covers. If that depends on its arguments, it has several scopes, and marks its own response."""
+
+    KEY = enum.auto()
+    """It is executed by the shard of its keys. Another shard redirects it."""
+    ALL = enum.auto()
+    """It covers all shards, whichever receives it."""
+    ONE = enum.auto()
+    """It covers one shard, and says so."""
+    REFUSED = enum.auto()
+    """It fails on a shard, and changes nothing."""
+    NO_CLUSTER = enum.auto()
+    """It is a command that contacts no existing cluster."""
+
+
+OPCODE_SCOPES: dict[Opcode, Scope] = {
+    Opcode.GET: Scope.KEY,
+    Opcode.PUT: Scope.KEY,
+    Opcode.DELETE: Scope.KEY,
+    Opcode.INCR: Scope.KEY,
+    Opcode.APPEND_VALUE: Scope.KEY,
+    Opcode.GET_AND_SET: Scope.KEY,
+    Opcode.GET_AND_DELETE: Scope.KEY,
+    Opcode.TXN: Scope.KEY,
+    Opcode.WATCH: Scope.KEY,
+    Opcode.SCAN: Scope.KEY | Scope.ONE,             # by key if the range is within one hash tag
+    Opcode.DELETE_RANGE: Scope.KEY | Scope.ONE,
+    Opcode.LEASE: Scope.REFUSED,
+    Opcode.LEASES: Scope.ALL,                       # no shard has any
+    Opcode.STATUS: Scope.ONE,
+    Opcode.LOG: Scope.ONE,
+    Opcode.SHARD: Scope.ONE,
+    # The responses to these have a fixed layout. The response to HELLO names the shard for the whole connection.
+    Opcode.HELLO: Scope.ONE,
+    Opcode.PING: Scope.ONE,
+    Opcode.SESSION: Scope.ONE,
+    Opcode.BACKUP: Scope.ONE,
+    Opcode.COMPACT: Scope.ONE,
+}
+"""The scope of each opcode that a client may send, except ADMIN."""
+
+ADMIN_SCOPES: dict[str, Scope] = {
+    "members": Scope.ONE,
+    "add": Scope.ONE,
+    "promote": Scope.ONE,
+    "remove": Scope.ONE,
+    "update": Scope.ONE,
+    "transfer": Scope.ONE,
+    "rules": Scope.ALL,
+    "access": Scope.ONE,        # a shard's copy of the users may lag
+    "quotas": Scope.ONE,
+    "quota": Scope.ONE,
+    "defrag": Scope.ONE,
+    "usage": Scope.ONE,
+    "hotkeys": Scope.ONE,
+    "slowlog": Scope.ONE,
+    "clients": Scope.ONE,
+    "settings": Scope.ONE,
+    "configure": Scope.ONE,
+    "shard": Scope.ONE,
+}
+"""The scope of each action of ADMIN. A node refuses an action that is not listed."""
