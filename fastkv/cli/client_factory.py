@@ -12,7 +12,6 @@ from typing import Any
 
 import click
 
-from fastkv.cli.scope import Scope, current_declaration
 from fastkv.client import AsyncClient, Client
 from fastkv.client import connect as connect_client
 from fastkv.client.environment import SYSTEM_CA
@@ -92,26 +91,10 @@ def selected_db() -> int | None:
 
 
 def connect(endpoints: str, **options: Any) -> Client:
-    """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none.
-
-    If the command covers one shard, a client for its --endpoints is bound to the shard that they select.
-    """
-    if _selects_one_shard(endpoints):
-        from fastkv.cli.shard_choice import select_shard  # which imports this module
-
-        choice = select_shard(endpoints, options["timeout"])
-        endpoints = choice.endpoints
-        options.setdefault("cluster", choice.name)
+    """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
     return connect_client(endpoints, use_reserve=True, **{"db": selected_db(), "tls": client_tls() or False, **options})
-
-
-def _selects_one_shard(endpoints: str) -> bool:
-    declaration = current_declaration()
-    if declaration is None or declaration.scope != Scope.ONE or declaration.repeats:
-        return False
-    return endpoints == click.get_current_context().params["endpoints"]
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:

@@ -261,7 +261,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
 )
 @timeout_option
 @json_option
-@shard_scope(Scope.ONE, repeats=True)
+@shard_scope(Scope.ONE)
 def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: bool) -> None:
     """Show the state of every member, including those not in --endpoints.
 

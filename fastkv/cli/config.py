@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from fastkv.cli.client_factory import connect
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import cluster_options, json_option, node_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table, warn_of_missing
 from fastkv.cli.scope import Scope, shard_scope
+from fastkv.cli.shard_choice import connect_to_shard
 from fastkv.config import NodeConfig, Origins, load_with_origins
 from fastkv.config.fields import rules
 from fastkv.config.names import find_setting
@@ -66,7 +66,7 @@ def set_setting(name: str, value: str, endpoints: str, timeout_s: float, as_json
 
 
 def _show_live(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool) -> dict[str, Any]:
-    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
         response = kv.admin(request)
     if as_json:
         print_json(response)

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import exit_on_error, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
+from fastkv.cli.shard_choice import connect_to_shard
 from fastkv.wire.members import MemberStatus
 
 
@@ -135,7 +135,7 @@ def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_js
 
 def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, *, leaving: str = "") -> None:
     """Execute an admin request and print the members. With `leaving`, execute it only if that node is the leader."""
-    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
         response = kv.admin({"do": "members"}) if leaving else {}
         if not leaving or any(one["id"] == leaving and one["is_leader"] for one in response["members"]):
             response = kv.admin(request)

@@ -23,22 +23,20 @@ class Declaration(NamedTuple):
 
     scope: Scope
     changes: bool
-    repeats: bool
 
 
-def shard_scope(scope: Scope, *, changes: bool = False, repeats: bool = False) -> Callable[[Function], Function]:
+def shard_scope(scope: Scope, *, changes: bool = False) -> Callable[[Function], Function]:
     """Return the decorator that declares a command's scope. Put it directly above the function.
 
-    A command with `Scope.ONE` gets --shard. `client_factory.connect` then connects to one shard, and names it.
+    A command with `Scope.ONE` gets --shard. It finds and names its shard with `shard_choice`.
 
     Args:
         scope: What the command covers.
         changes: Whether the command changes its shard, and so must be certain which one is meant.
-        repeats: Whether it accepts the endpoints of several shards, and loops over `shard_choice.each_shard`.
     """
 
     def declare(function: Function) -> Function:
-        vars(function)["shard_scope"] = Declaration(scope, changes, repeats)
+        vars(function)["shard_scope"] = Declaration(scope, changes)
         return _shard_option(function) if scope == Scope.ONE else function
 
     return declare
@@ -47,9 +45,3 @@ def shard_scope(scope: Scope, *, changes: bool = False, repeats: bool = False) -
 def declaration_of(command: click.Command) -> Declaration | None:
     """Return a command's declaration, or None if it lacks one."""
     return getattr(command.callback, "shard_scope", None)
-
-
-def current_declaration() -> Declaration | None:
-    """Return the declaration of the running command, or None outside a command."""
-    context = click.get_current_context(silent=True)
-    return declaration_of(context.command) if context else None

@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 import click
 
-from fastkv.cli.client_factory import async_client
+from fastkv.cli.client_factory import async_client, connect
 from fastkv.cli.node_status import canonical_address, connect_timeout, query_endpoints
 from fastkv.cli.output import COVERED_SHARD
-from fastkv.cli.scope import current_declaration
-from fastkv.client import AsyncClient
+from fastkv.cli.scope import declaration_of
+from fastkv.client import AsyncClient, Client
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError
 from fastkv.shard_map import Shard
@@ -46,6 +46,12 @@ class _Survey(NamedTuple):
     def choose(self, name: str, endpoints: list[str]) -> Choice:
         """Return the choice of one of the shards."""
         return Choice(name, ",".join(endpoints), tuple(sorted(self.shards.keys() - {name})))
+
+
+def connect_to_shard(endpoints: str, timeout_s: float) -> Client:
+    """Return a client that is bound to the shard of `select_shard`, even behind a load balancer."""
+    choice = select_shard(endpoints, timeout_s)
+    return connect(choice.endpoints, timeout=timeout_s, cluster=choice.name)
 
 
 def select_shard(endpoints: str, timeout_s: float, *, cluster: str = "", must_answer: bool = True) -> Choice:
@@ -122,7 +128,7 @@ def _choose_by_name(survey: _Survey, name: str) -> Choice:
 def _choose_by_endpoints(survey: _Survey) -> list[Choice]:
     (name, endpoints), *others = survey.endpoints.items()
     first = survey.choose(name, [*endpoints, *survey.unknown])
-    declaration = current_declaration()
+    declaration = declaration_of(click.get_current_context().command)
     is_change = declaration is not None and declaration.changes
     # A silent endpoint may be an alias of a member that is down. Otherwise it may be the shard that was meant.
     if is_change and not others and first.others and len(survey.unknown) > len(survey.answers[name].offline):

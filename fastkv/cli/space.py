@@ -13,7 +13,7 @@ from fastkv.cli.node_status import member_addresses
 from fastkv.cli.options import Seconds, cluster_options, db_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.cli.shard_choice import each_shard
+from fastkv.cli.shard_choice import connect_to_shard, each_shard
 from fastkv.errors import FastKVError
 
 POLICIES = ("noeviction", "volatile-ttl", "volatile-lru", "volatile-random", "allkeys-lru", "allkeys-random")
@@ -72,7 +72,7 @@ def set_quota(size: str | None, policy: str | None, endpoints: str, timeout_s: f
 
 
 def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool) -> None:
-    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
         response = kv.admin(request)
     if as_json:
         print_json(response)
@@ -93,7 +93,7 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
     metavar="SECONDS", help="How long to wait for each node. The node continues after that.",
 )  # fmt: skip
 @json_option
-@shard_scope(Scope.ONE, repeats=True)
+@shard_scope(Scope.ONE)
 def defrag(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Return the space of deleted data to the disk, on one member after another. They keep serving.
 

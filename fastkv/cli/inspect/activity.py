@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 
-from fastkv.cli.client_factory import connect
 from fastkv.cli.inspect.formatting import text_of
 from fastkv.cli.options import Quantity, cluster_options
 from fastkv.cli.output import exit_on_error, format_size, print_json, print_table, warn_of_missing
 from fastkv.cli.scope import Scope, shard_scope
+from fastkv.cli.shard_choice import connect_to_shard
 
 REQUEST_CHARS = 160
 
@@ -102,7 +102,7 @@ def clients(limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None
 
 
 def _show(request: Row, name: str, columns: Columns, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
         response = kv.admin(request, timeout=timeout_s + request.get("seconds", 0))
     if as_json:
         print_json(response)

@@ -33,7 +33,7 @@ DIFFERENCES_SHOWN = 1000
 @timeout_option
 @watch_option
 @json_option
-@shard_scope(Scope.ONE, repeats=True)
+@shard_scope(Scope.ONE)
 def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
     """Show each node's data and check that the nodes agree.
 

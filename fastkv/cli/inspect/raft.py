@@ -33,7 +33,7 @@ HEADINGS = ("index", "term", "kind", "bytes", "key", "")
 @timeout_option
 @watch_option
 @json_option
-@shard_scope(Scope.ONE, repeats=True)
+@shard_scope(Scope.ONE)
 def raft(
     first: int | None, limit: int, data_dir: Path | None, endpoints: str, timeout_s: float, every_s: float | None,
     as_json: bool,

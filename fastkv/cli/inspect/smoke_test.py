@@ -28,7 +28,7 @@ MAX_KEYS = 1000
 
 @click.command(name="test")
 @data_options
-@shard_scope(Scope.ONE, repeats=True)
+@shard_scope(Scope.ONE)
 def smoke_test(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Write a key through each node, read it on every node, and delete it.
 

@@ -22,7 +22,7 @@ HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision",
 @timeout_option
 @watch_option
 @json_option
-@shard_scope(Scope.ONE, repeats=True)
+@shard_scope(Scope.ONE)
 def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
     """Show each node's health and the current leader.
 

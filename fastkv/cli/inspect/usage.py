@@ -8,7 +8,7 @@ from operator import itemgetter
 
 import click
 
-from fastkv.cli.client_factory import connect, selected_db
+from fastkv.cli.client_factory import selected_db
 from fastkv.cli.inspect.activity import Row, limit_option
 from fastkv.cli.inspect.formatting import text_of
 from fastkv.cli.options import cluster_options, db_option
@@ -22,6 +22,7 @@ from fastkv.cli.output import (
     progress_bar,
 )
 from fastkv.cli.scope import Scope, shard_scope
+from fastkv.cli.shard_choice import connect_to_shard
 from fastkv.client import Client
 
 MAX_PREFIXES = 10_000
@@ -51,7 +52,7 @@ def usage(prefix: str, limit: int, endpoints: str, timeout_s: float, as_json: bo
     db = selected_db()
     with (
         exit_on_error(as_json=as_json),
-        connect(endpoints, timeout=timeout_s) as kv,
+        connect_to_shard(endpoints, timeout_s) as kv,
         progress_bar("keys", quiet=as_json) as report,
     ):
         for number, part in _parts(kv, db, {**as_fields("prefix", argument_bytes(prefix)), "limit": limit}):
