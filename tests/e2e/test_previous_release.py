@@ -227,7 +227,8 @@ def test_snapshots_and_large_values_pass_between_the_releases(
         features.check_deletions(node, deletions)
 
 
-@pytest.mark.parametrize("release", ["0.4.0", pytest.param(PREVIOUS, marks=pytest.mark.sample)], indirect=True)
+@pytest.mark.sample
+@pytest.mark.parametrize("release", [PREVIOUS, "0.4.0"], indirect=True)
 def test_readiness_guides_an_upgrade_with_lease_reads(tmp_path: Path, previous: Path) -> None:
     with closing(Cluster(tmp_path, 3, extra="raft: {reads: lease}\n")) as cluster:
         for node in cluster:
