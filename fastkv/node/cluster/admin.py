@@ -8,7 +8,7 @@ Requests and replies are JSON objects, because they are rare and should be reada
 | `{"do": "add", "id", "raft", "http", "vote", "replaces"}` | when the learner is committed; promotion follows later |
 | `{"do": "promote", "id"}`, `{"do": "remove", "id"}` | when the final configuration is committed |
 | `{"do": "update", "id", "raft", "http"}` | when committed |
-| `{"do": "transfer", "to"}` | when another node is the leader |
+| `{"do": "transfer", "to"}` | when that node, or without `to` any other, is the leader |
 | `{"do": "rules", …}` | when the change of users or roles is applied; see `auth_changes` |
 | `{"do": "shard", …}` | when the shard record has changed; see `service.shards.changes` |
 
@@ -59,6 +59,8 @@ class _PendingChange:
     index: int
     deadline: int
     deliver: AdminCallback
+    transferee: str = ""
+    """The node that the request named."""
 
 
 @dataclass(slots=True)
@@ -155,8 +157,9 @@ class Admin:
             elif (handler := self.handlers.get(str(request.get("do")))) is not None:
                 handler(request, deliver)
             elif request.get("do") == "transfer":
-                self._raft.transfer(_text(request, "to"), TransferReason.REQUEST)
-                self._waiting.append(_PendingChange(0, now + self._parameters.request_timeout_ticks, deliver))
+                to = _text(request, "to")
+                self._raft.transfer(to, TransferReason.REQUEST)
+                self._waiting.append(_PendingChange(0, now + self._parameters.request_timeout_ticks, deliver, to))
             else:
                 self._schedule(parse_change(request), deliver, now)
         except ChangeRefused as refused:
@@ -230,7 +233,7 @@ class Admin:
             if waiting.index and settled and waiting.index <= raft.applied_index:
                 waiting.deliver(Status.OK, {"members": self.members()})
             elif not waiting.index and raft.leader not in ("", raft.node_id):
-                waiting.deliver(Status.OK, {"leader": raft.leader, "members": self.members()})
+                self._finish_transfer(waiting)
             elif not waiting.index and raft.role == LEADER and not raft.transferee:
                 timed_out = f"the leadership transfer timed out; {raft.node_id} is still the leader"
                 waiting.deliver(Status.CHANGE_REFUSED, {"error": timed_out})
@@ -240,6 +243,14 @@ class Admin:
             else:
                 still.append(waiting)
         self._waiting = still
+
+    def _finish_transfer(self, transfer: _PendingChange) -> None:
+        leader = self._raft.leader
+        if transfer.transferee in ("", leader):
+            transfer.deliver(Status.OK, {"leader": leader, "members": self.members()})
+        else:
+            lost = f"{leader} became the leader instead of {transfer.transferee}; retry"
+            transfer.deliver(Status.CHANGE_REFUSED, {"error": lost})
 
     # -- failures and timeouts -----------------------------------------------------------------------------------------
 

@@ -158,6 +158,14 @@ def test_a_transfer_is_answered_with_the_new_leader(three: Bench) -> None:
     assert [(status, answer["leader"]) for status, answer in answers] == [(Status.OK, "node-2")]
 
 
+@pytest.mark.parametrize(("to", "expected"), [("node-2", Status.CHANGE_REFUSED), ("", Status.OK)])
+def test_a_transfer_fails_if_another_node_than_the_named_one_wins(three: Bench, to: str, expected: Status) -> None:
+    three.lead()
+    answers = ask(three, {"do": "transfer", "to": to})
+    three.follow("node-3", three.node.raft.term + 2)
+    assert [status for status, _ in answers] == [expected]
+
+
 def test_a_transfer_that_does_not_complete_is_an_error(three: Bench) -> None:
     three.lead()
     answers = ask(three, {"do": "transfer", "to": "node-2"})
