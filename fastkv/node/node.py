@@ -437,6 +437,10 @@ class Node:
         """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""
         return self._members.handle_hello(node_id, disk, address)
 
+    def meet_restored(self, node_id: str, disk: int) -> bool:
+        """Handle a restored peer, if this node was not restored. Return whether they are known to share a log."""
+        return self._members.meet_restored(node_id, disk)
+
     def refused_by(self, node_id: str, status: int, text: str) -> None:
         """Handle a peer's rejection of this node's connection."""
         self._members.refused_by(node_id, status, text)

@@ -21,11 +21,11 @@ from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.connection import Connection
 from fastkv.client.settings import Settings
-from fastkv.errors import Overloaded, Unavailable
+from fastkv.errors import NotDone, Overloaded, Unavailable
 from fastkv.wire.backup import BackupRequest, encode_backup_request
 from tests.e2e.backup_helpers import new_cluster, restore, restored_cluster, save, snapshot
 from tests.e2e.load import Writers
-from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
+from tests.framework.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
 from tests.storage.backups import files_no_longer_than
 from tests.storage.logs import patch
 
@@ -187,6 +187,38 @@ def test_a_refused_command_changes_nothing(old: Cluster, backup: Path, tmp_path:
     assert (status, said["code"]) == (1, "RESTORE_REFUSED")
     assert "a node is running" in said["error"]
     assert running.get("key-1")[0] == 200
+
+
+def restored_only_once(backup: Path, directory: Path) -> Cluster:
+    """Return three nodes, of which the operator has restored only the first."""
+    new = Cluster(directory, 3, extra=FAST_ELECTIONS)
+    new.nodes["node-1"].configure(raft={"election_timeout_ms": 4000})       # the others would campaign first
+    assert restore(backup, new, "node-1")[0] == 0
+    return new
+
+
+def test_nodes_that_were_not_restored_copy_the_one_that_was(backup: Path, tmp_path: Path) -> None:
+    with restored_only_once(backup, tmp_path / "new") as new:
+        first, *empty = new
+        first.start()
+        eventually(first.health)
+        for node in empty:
+            node.start()
+        new.leader()
+        assert [node.get("key-1")[0] for node in new] == [200] * 3
+        new.wait_until_equal()
+
+
+def test_a_restored_node_stays_out_of_a_cluster_that_began_empty(backup: Path, tmp_path: Path) -> None:
+    with restored_only_once(backup, tmp_path / "new") as new:
+        late, *empty = new
+        for node in empty:
+            node.start()
+        eventually(lambda: new.leader().put("key-1", "new")[0] in (200, 201))
+        late.start()
+        eventually(lambda: "was not restored" in late.problems(), what="node-1 to be refused")
+        with fastkv.connect(late.endpoint, follow_leader=False, timeout=1) as kv, pytest.raises(NotDone):
+            kv.get("key-1")
 
 
 def test_nodes_of_different_restores_do_not_mix(old: Cluster, backup: Path, tmp_path: Path) -> None:

@@ -33,6 +33,7 @@ from fastkv.node import Node
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.storage.directory import DataDirectory
 from fastkv.wire.client import (
     CLIENT_ROLE,
     PEER_ROLE,
@@ -77,8 +78,7 @@ class BinaryServer:
         backups: BackupServer,
         redis: RedisServer,
         *,
-        disk: int,
-        restored: str,
+        directory: DataDirectory,
         on_peer: Callable[[str], None],
         on_fatal: Callable[[BaseException], None],
         tracing: BatchTracing | None = None,
@@ -90,8 +90,7 @@ class BinaryServer:
         self._service = service
         self._backups = backups
         self._redis = redis
-        self._disk = disk
-        self._restored = restored
+        self._directory = directory
         self._on_peer = on_peer
         self._encryption = encryption
         self._server: Listener | None = None
@@ -209,12 +208,6 @@ class BinaryServer:
         elif hello.cluster != cluster and (hello.cluster or hello.role in PEER_ROLES):
             text = f"this node belongs to cluster {cluster!r}, not {hello.cluster!r}"
             connection.close_with_error(Status.WRONG_CLUSTER, text)
-        elif hello.restored and self._restored and hello.restored != self._restored:
-            text = (
-                f"{hello.id} was restored from a different backup or to a different point in time than this node: "
-                "restore every node of a cluster from the same file with the same options"
-            )
-            connection.close_with_error(Status.WRONG_CLUSTER, text)
         elif hello.role != CLIENT_ROLE and hello.role not in PEER_ROLES:
             connection.close_with_error(
                 Status.INVALID_REQUEST, f"invalid role {hello.role}: expected 1, 2 or 3"
@@ -267,7 +260,23 @@ class BinaryServer:
             return
         self._accept_hello(connection, request_id, hello, version, caller)
 
+    def _restore_mismatch(self, hello: Hello) -> str:
+        """Return why a restored peer does not have the same history as this node, or "" if it does."""
+        own = self._directory
+        remedy = "restore every node of a cluster from the same file with the same options"
+        if not hello.restored or hello.restored == own.restored:
+            return ""
+        if own.restored:
+            cause = f"{hello.id} was restored from a different backup or to a different point in time than this node"
+            return f"{cause}: {remedy}"
+        if own.joins or self._node.meet_restored(hello.id, hello.disk) or self._config.cluster.join:
+            return ""
+        return f"{hello.id} was restored from a backup, but this node was not restored and has other data: {remedy}"
+
     def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
+        if mismatch := self._restore_mismatch(hello):
+            connection.close_with_error(Status.WRONG_CLUSTER, mismatch)
+            return
         if hello.role == PEER_ROLE:
             status, text = self._node.handle_hello(hello.id, hello.disk, hello.address)
             if status != Status.OK:
@@ -303,7 +312,7 @@ class BinaryServer:
             self._config.cluster.name,
             leader,
             address,
-            self._disk if is_peer else 0,
+            self._directory.disk if is_peer else 0,
             newest if newest >= HELLO_RANGE_MIN_VERSION else 0,
         )
         self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))

@@ -45,6 +45,8 @@ class Members:
         """Member IDs under which a different node may have connected. Its votes, acknowledgements and campaigns do not
         count. If it is the leader, this node still follows it, because better-informed members elected it.
         """
+        self.has_met_restored = False
+        """Whether a restored peer connected while this node was empty."""
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
@@ -95,6 +97,19 @@ class Members:
                 self._rejection_unsaved = True
         if self._rejection_unsaved:
             self._save_bootstrap_rejected()
+
+    def meet_restored(self, node_id: str, disk: int) -> bool:
+        """Handle a restored peer, if this node was not restored. Return whether they are known to share a log.
+
+        An empty node then votes but does not campaign. Otherwise the cluster could start without the data.
+        """
+        if self._raft.log.last_index:
+            member = self._raft.membership.get(node_id)
+            return member is not None and member.disk == disk
+        self.has_met_restored = self._rejection_unsaved = True
+        self._raft.awaits_members = bool(self._raft.membership)
+        self._save_bootstrap_rejected()
+        return True
 
     def _save_bootstrap_rejected(self) -> None:
         """Persist that this node is not an initial member. If the disk is full, the next rejection retries."""

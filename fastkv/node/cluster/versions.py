@@ -32,6 +32,7 @@ class KnownMembers(Protocol):
     """The part of `Members` that is needed here."""
 
     applied: Membership
+    has_met_restored: bool
 
     def with_disks(self, membership: Membership) -> Membership: ...
 
@@ -107,7 +108,9 @@ class VersionTracker:
             self._quorum_since = now
         # Members that start together get time to connect. Requests that wait for a leader must not time out.
         waited = -1 if self._quorum_since is None else now - self._quorum_since
-        raft.awaits_members = reachable < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
+        awaits_others = reachable < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
+        awaits_backup = self._members.has_met_restored and not raft.log.last_index
+        raft.awaits_members = awaits_others or awaits_backup
         statuses = [status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers]
         version, limits = self._agree(statuses, is_complete=True)
         raft.first_membership = replace(self._members.with_disks(initial), version=version, limits=limits)
