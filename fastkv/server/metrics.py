@@ -89,6 +89,8 @@ class NodeStats:
     defragmentations: int = 0
     memory_budget_bytes: int = 0
     clients_evicted: int = 0
+    backup_saved_at: int = 0
+    """In seconds since the Unix epoch, or 0 if no backup was reported."""
     shards: ShardStats = field(default_factory=ShardStats)
     connections_available: Mapping[str, int] = field(default_factory=dict)
     connections_refused: Mapping[str, int] = field(default_factory=dict)
@@ -194,6 +196,7 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
     yield _counter("redis_pops_returned", "Popped list elements that were returned to their list.", stats.pops_returned)
     expires_at = stats.certificate_expires_at
     yield _gauge("certificate_expiry_timestamp_seconds", "Certificate expiry time; 0 without TLS.", expires_at)
+    yield _gauge("last_backup_timestamp_seconds", "Time of the last verified backup; 0 if none.", stats.backup_saved_at)
 
 
 def _space(stats: NodeStats) -> Iterator[Metric]:

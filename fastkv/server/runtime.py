@@ -209,7 +209,7 @@ class Runtime:
         )
         self.service = NodeService(
             config, self.node, sources, self.links, encryption, self._reclaimer.defragment,
-            connect=partial(ShardLink, config),
+            connect=partial(ShardLink, config), directory=config.data_dir,
         )  # fmt: skip
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
@@ -484,6 +484,7 @@ class Runtime:
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},
             stall_seconds=self._stall_monitor.stalls,
             shards=shard_metrics.collect(self.service.shards),
+            backup_saved_at=self.service.backup_reports.saved_at,
             log_lines_lost=lost_lines(),
             pops_returned=self.node.pop_recovery.returned_count,
             certificate_expires_at=self._encryption.ports.expires_at if self._encryption else 0.0,

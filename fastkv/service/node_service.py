@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Status
@@ -22,6 +23,7 @@ from fastkv.node import Node, NodeStatus
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
+from fastkv.service.backup_reports import BackupReports
 from fastkv.service.diagnostics import reports
 from fastkv.service.encoded import EncodedService
 from fastkv.service.held_messages import HeldMessages
@@ -40,7 +42,14 @@ from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
 from fastkv.wire.peer import encode_publish
 from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
 
-ADMIN_PERMISSIONS = {"rules": "users", "access": "users", "quotas": "status", **reports.PERMISSIONS}
+ADMIN_PERMISSIONS = {
+    "rules": "users",
+    "access": "users",
+    "quotas": "status",
+    "backup_saved": "backup",
+    "backup_claim": "backup",
+    **reports.PERMISSIONS,
+}
 """The permission for each administrative request that does not need `members`."""
 UNAUDITED = ("access", "quotas", *reports.PERMISSIONS.keys() - {"configure"})
 
@@ -58,6 +67,7 @@ class NodeService:
         defragment: Defragment | None = None,
         *,
         connect: Connect,
+        directory: Path | None = None,
     ) -> None:
         self.config, self._node, self._links = config, node, links
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
@@ -90,6 +100,8 @@ class NodeService:
         self.diagnostics = reports.Diagnostics(config, node, self.peers)
         self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
         self.shards = ShardService(config, node, encoded, self.commands, self.peers.spawn, connect, self._on_relayed)
+        self.backup_reports = BackupReports(directory)
+        node.admin_handlers["backup_claim"] = self.backup_reports.claim
         self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 
     def _set_rate_limits(self) -> None:
@@ -207,6 +219,8 @@ class NodeService:
                 self._maintenance.set_quota(request, deliver)
             elif action == "defrag":
                 self._maintenance.defragment(deliver)
+            elif action == "backup_saved":
+                self.peers.spawn(self.backup_reports.record(deliver))
             elif str(action) in reports.PERMISSIONS:
                 self.peers.spawn(self.diagnostics.execute(caller, request, deliver))
             else:

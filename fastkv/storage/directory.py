@@ -3,6 +3,7 @@
 ```
 LOCK            locked (flock) while a process uses the directory; contains the process ID, for error messages
 identity.json   the owner of the data: see `identity`
+last_backup     when a backup of the cluster was last reported: see `service.backup_reports`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 wal/            the write-ahead log
 store/          the state machine's store

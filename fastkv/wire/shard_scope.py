@@ -69,6 +69,8 @@ ADMIN_SCOPES: dict[str, Scope] = {
     "clients": Scope.ONE,
     "settings": Scope.ONE,
     "configure": Scope.ONE,
+    "backup_saved": Scope.ONE,
+    "backup_claim": Scope.ONE,
     "shard": Scope.ONE,
 }
 """The scope of each action of ADMIN. A node refuses an action that is not listed."""

@@ -34,6 +34,7 @@ PROMISED = {
     "requests_total": "counter",
     "store_away": "gauge",
     "certificate_expiry_timestamp_seconds": "gauge",
+    "last_backup_timestamp_seconds": "gauge",
     "keys": "gauge",
     "store_bytes": "gauge",
     "wal_bytes": "gauge",
