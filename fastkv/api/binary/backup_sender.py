@@ -35,6 +35,10 @@ MAX_BACKUPS = 4
 STALLED_S = 60
 """A backup is aborted if its client reads nothing for this long."""
 BACKUP_GONE = b"the requested snapshot is no longer available; restart the backup"
+STANDBY_REFUSAL = (
+    b"this cluster is the standby of a split, and has no slots yet: back up its source, or repeat this after "
+    b"`fastkv shard split finish`"
+)
 CLIENT_GONE = "the client disconnected"
 SO_MAX_PACING_RATE = 47
 """From asm-generic/socket.h. Python does not define it."""
@@ -161,6 +165,8 @@ class BackupServer:
             fail(ingress.refuse_reads)
         elif request.stale:
             confirmed()
+        elif self._node.time.is_standby:        # it holds reads until it takes over
+            fail(Status.CHANGE_REFUSED, STANDBY_REFUSAL)
         else:
             ingress.add_read_task(confirmed, fail)
 
