@@ -361,6 +361,22 @@ groups:
             What to do: run fastkv shard status, and check that shards.user has the permission backup.
           runbook: "docs/failures.md#fastkvshardusersoutdated"
 
+      # Each node has its own record. The ranges bridge restarts, which would otherwise begin the hour again.
+      - alert: FastkvShardBackupMissing
+        expr: >-
+          time() - max by (job) (max_over_time(fastkv_last_backup_timestamp_seconds[30m])) > 26 * 3600
+          and max by (job) (max_over_time(fastkv_shard_slots[30m])) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has no recent backup"
+          description: >-
+            No backup of this shard was verified and stored in the last 26 hours, or ever.
+            What to do: read the log of the scheduled backup, and check that it runs fastkv shard backup. After a split
+            or a restore, back up now.
+          runbook: "docs/failures.md#fastkvshardbackupmissing"
+
       - alert: FastkvSplitStalled
         expr: fastkv_shard_split_stalled > 0
         for: 1m

@@ -10,18 +10,24 @@ from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any, TypeVar
 
+import click
+
 from fastkv.cli.client_factory import client_tls, credentials
-from fastkv.cli.node_status import fetch_statuses
+from fastkv.cli.node_status import fetch_statuses, query_endpoints
+from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.backup import Download
 from fastkv.client.loops import new_event_loop
 from fastkv.client.settings import Settings
-from fastkv.errors import FastKVError, NotDone, Timeout, Unavailable, WrongCluster
+from fastkv.errors import ChangeRefused, FastKVError, NotDone, Timeout, Unavailable, WrongCluster
 from fastkv.wire.client import RESERVE_CLIENT_ID
+from fastkv.wire.shards import Ask
 
 T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 3.0
+BACKUP_TIMEOUT_S = 600.0
+REPORT_TIMEOUT_S = 15.0
 
 
 def fetch_backup(
@@ -41,7 +47,7 @@ def fetch_backup(
     for address, lag_ms in _run(_rank_sources(parse_endpoints(endpoints))):
         try:
             download = _run(Download.open(address, settings, stale=stale, timeout_s=timeout_s))
-        except (NotDone, WrongCluster) as error:
+        except (NotDone, WrongCluster, ChangeRefused) as error:
             failures[str(address)] = error
             continue
         try:
@@ -56,6 +62,23 @@ def fetch_backup(
         kind = Unavailable
     causes = "; ".join(f"{address}: {error}" for address, error in failures.items())
     raise kind(f"backup failed on every node: {causes}")
+
+
+def report_backup(endpoints: str, saved: dict[str, Any]) -> None:
+    """Tell the nodes that a backup is verified and stored, for their metric.
+
+    Only shards have an alert on that metric, so only a shard's failure causes a warning.
+    """
+
+    async def report(kv: AsyncClient) -> None:
+        found = (await kv._router.seed.describe(None, Ask.DESCRIPTION)).cluster.name
+        if found != saved["cluster"]:
+            raise WrongCluster(f"the node belongs to cluster {found!r}")
+        await kv.admin({"do": "backup_saved"})
+
+    outcomes = list(query_endpoints(endpoints, REPORT_TIMEOUT_S, report).values())
+    if "shard" in saved and all(isinstance(outcome, FastKVError) for outcome in outcomes):
+        click.echo(f"warning: no node of {saved['cluster']} has recorded this backup: {outcomes[0]}", err=True)
 
 
 def _run(coroutine: Coroutine[Any, Any, T]) -> T:

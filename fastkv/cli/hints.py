@@ -45,7 +45,7 @@ HINTS = {
     "NEWER_VERSION": "",
     # backups
     "BAD_BACKUP": "use another backup; `fastkv snapshot status FILE` verifies one",
-    "BACKUP_EXISTS": "choose another file name, or pass --directory to name files by date",
+    "BACKUP_EXISTS": "choose another name",
     "BAD_ARCHIVE": "",
     "RESTORE_REFUSED": "",
     # shards

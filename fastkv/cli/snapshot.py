@@ -15,7 +15,7 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, Seconds, config_option, data_dir_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, exit_on_error, fail, print_json, progress_bar
+from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.stages import show_stages
 from fastkv.codec import COMPILED
@@ -30,6 +30,10 @@ UNVERIFIED = (
     "warning: without the extension modules, the records of the backup were verified only by the node that sent "
     "them; to verify the file, run `fastkv snapshot status {file}` where the server is installed"
 )
+PARTIAL = (
+    "warning: this backup has only the slots {slots} of shard {shard}; to back up all shards, use `fastkv shard backup`"
+)
+USE_DIRECTORY = "--directory names backups by date"
 
 
 class PathOrDash(NonEmptyPath):
@@ -103,15 +107,16 @@ def save(
     If FILE is `-`, the backup is streamed to standard output, and the summary goes to standard error. If the command
     fails, its output is incomplete and cannot be restored.
 
+    If the cluster is sharded, this backs up one shard; `fastkv shard backup` backs up all.
+
     \b
     Example:
       fastkv snapshot save cluster.fkvbackup
       fastkv snapshot save --directory /backup --keep 14
       fastkv snapshot save - | gzip > cluster.fkvbackup.gz
     """
-    from fastkv.cli.backup_source import CONNECT_TIMEOUT_S, fetch_backup
+    from fastkv.cli.backup_source import CONNECT_TIMEOUT_S, fetch_backup, report_backup
     from fastkv.cli.shard_choice import select_shard
-    from fastkv.offline import backup_files
 
     if (file is None) == (directory is None):
         raise click.UsageError("pass exactly one of FILE and --directory")
@@ -119,33 +124,51 @@ def save(
         raise click.UsageError("--keep requires --directory, and --archive requires --keep")
     if archive is not None:
         require_server("--archive")
+    select = partial(select_shard, endpoints, CONNECT_TIMEOUT_S, cluster=cluster, must_answer=False)
 
-    def fetch(receive: Callable[..., dict[str, Any]]) -> dict[str, Any]:
-        source = select_shard(endpoints, CONNECT_TIMEOUT_S, cluster=cluster, must_answer=False)
+    def fetch(receive: Callable[..., Any]) -> Any:
+        source = select()
         return fetch_backup(source.endpoints, cluster or source.name, stale, timeout_s, receive)
 
     if isinstance(file, str):
         _save_to_output(fetch, as_json)
         return
-    parent = directory if directory is not None else file.parent if file is not None else Path()
     with exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
-        if file is not None and file.exists():
-            raise BackupExists(f"{file} already exists and was not overwritten")
-        parent.stat()        # report a missing directory by its own name, not by that of a file in it
-        _lower_priority()
+        if file is not None:
+            saved = _save_to_file(fetch, file, on_progress)
+        else:
+            assert directory is not None
+            saved = _save_to_directory(fetch, directory, keep, archive, on_progress)
+        if not stale:
+            report_backup(select().endpoints, saved)
+    warn_if_unverified(saved)
+    print_saved(saved, as_json)
 
-        def name(backup: Any) -> Path:
-            return file if file is not None else backup_files.timestamped_path(parent, backup)
 
-        saved = fetch(partial(backup_files.receive_backup, directory=parent, name=name, progress=on_progress))
-        if directory is not None and keep:
-            removed = backup_files.retain(directory, keep, Path(saved["file"]))
-            if archive is not None:
-                removed += backup_files.prune_archive(directory, archive, saved["cluster"])
-            saved["removed"] = [str(path) for path in removed]
-    if not COMPILED:
-        click.echo(UNVERIFIED.format(file=saved["file"]), err=True)
-    _print_saved(saved, as_json)
+def _save_to_file(fetch: Callable[..., dict[str, Any]], file: Path, progress: ProgressCallback) -> dict[str, Any]:
+    from fastkv.offline.backup_files import receive_backup
+
+    if file.exists():
+        raise BackupExists(f"{file} already exists and was not overwritten; {USE_DIRECTORY}")
+    file.parent.stat()        # report a missing directory by its own name, not by that of a file in it
+    lower_priority()
+    return fetch(partial(receive_backup, directory=file.parent, name=lambda _: file, progress=progress))
+
+
+def _save_to_directory(
+    fetch: Callable[..., Any], directory: Path, keep: int | None, archive: Path | None, progress: ProgressCallback
+) -> dict[str, Any]:
+    from fastkv.offline.backup_files import Received, store_backup
+    from fastkv.offline.destinations import Directory
+    from fastkv.offline.retention import apply_to_file
+
+    directory.stat()
+    lower_priority()
+    destination = Directory(directory)
+    received: Received = fetch(partial(store_backup, destination=destination, progress=progress))
+    if keep:
+        return received.described | {"removed": apply_to_file(destination, received, keep, archive)}
+    return received.described
 
 
 def _save_to_output(fetch: Callable[..., dict[str, Any]], as_json: bool) -> None:
@@ -157,12 +180,21 @@ def _save_to_output(fetch: Callable[..., dict[str, Any]], as_json: bool) -> None
     output = sys.stdout.buffer
     with contextlib.redirect_stdout(sys.stderr):
         with exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
-            _lower_priority()
+            lower_priority()
             saved = fetch(partial(pipe_backup, output=output, progress=on_progress))
-        _print_saved(saved, as_json)
+        print_saved(saved, as_json)
 
 
-def _print_saved(saved: dict[str, Any], as_json: bool) -> None:
+def warn_if_unverified(saved: dict[str, Any]) -> None:
+    """Say so if this installation could not verify a backup's records."""
+    if not COMPILED:
+        click.echo(UNVERIFIED.format(file=saved["file"]), err=True)
+
+
+def print_saved(saved: dict[str, Any], as_json: bool) -> None:
+    """Print the description of a new backup."""
+    if saved.get("partial"):
+        click.echo(PARTIAL.format_map(saved), err=True)
     if as_json:
         print_json(saved)
         return
@@ -215,6 +247,8 @@ def status(file: Path | str, as_json: bool) -> None:
         value = described[heading]
         shown = f"{value:,}" if heading in ("keys", "bytes") else value
         click.echo(f"{heading.replace('_', ' '):<12}{shown}")
+    if "shard" in described:
+        click.echo(f"{'shard':<12}{described['shard']}, with the slots {described['slots']}")
     click.echo(f"{'checksum':<12}{described['image_checksum']}")
     click.echo(f"{click.style('intact', fg='green', bold=True)}      every byte was read and verified")
 
@@ -409,7 +443,7 @@ def _confirm(survivor: SurvivingNode, *, yes: bool, as_json: bool) -> None:
     click.confirm("Create a new cluster from this node?", abort=True, err=True)
 
 
-def _lower_priority() -> None:
+def lower_priority() -> None:
     """Lower this process's CPU priority below that of nodes and clients on the same machine."""
     if hasattr(os, "setpriority"):  # not on Windows
         os.setpriority(os.PRIO_PROCESS, 0, max(NICE, os.getpriority(os.PRIO_PROCESS, 0)))

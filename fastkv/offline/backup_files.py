@@ -1,7 +1,4 @@
-"""Receives and verifies backup files, and applies a retention limit to a directory of them.
-
-Receiving and retention work in a client-only installation. `status` and `prune_archive` need the server.
-"""
+"""Receives and verifies backup files. Receiving works in a client-only installation; `status` needs the server."""
 
 from __future__ import annotations
 
@@ -11,19 +8,23 @@ import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, Protocol
 
 from fastkv.codec import COMPILED
 from fastkv.errors import BadBackup, NoSpace, Timeout, Unavailable
 from fastkv.file_kinds import BBOLT, identify_file
-from fastkv.storage.backup_format import Backup, Progress, Stage, StreamInfo, read_backup, silent_stage
+from fastkv.shard_map import ALL_SLOTS
+from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
+from fastkv.storage.backup_format import Backup, Progress, Stage, StreamInfo, no_progress, silent_stage
 from fastkv.storage.backup_pipe import PipeWriter
 from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb.format import encode_identity
 from fastkv.wire.backup import BackupOffer
 
 if TYPE_CHECKING:
+    from fastkv.offline.destinations import Destination
     from fastkv.offline.pipe import Pipe
 
 if TYPE_CHECKING or COMPILED:
@@ -32,7 +33,6 @@ else:
     from fastkv.storage.portable_backup import PortableBackupWriter as BackupWriter
 
 SUFFIX = ".fkvbackup"
-_NAME = re.compile(r".+-\d{8}T\d{6}Z-\d+\.fkvbackup")
 
 
 class Download(Protocol):
@@ -46,9 +46,14 @@ class Download(Protocol):
         """Receive the backup into the memory that `buffer()` returns, and yield the length of each piece."""
 
 
-def describe(path: Path | str, backup: Backup) -> dict[str, Any]:
+def describe(path: Path | str, backup: Backup, contents: Contents) -> dict[str, Any]:
     """Return a backup's description as JSON-compatible values."""
-    return {"file": str(path), "bytes": backup.file_bytes, **asdict(backup)}
+    described = {"file": str(path), "bytes": backup.file_bytes, **asdict(backup)}
+    if contents.record is not None:
+        described["shard"] = contents.record.own.name
+        described["slots"] = contents.record.own.slots_text
+        described["partial"] = contents.record.own.slots != ALL_SLOTS
+    return described
 
 
 def status(file: Path | Pipe, stage: Stage = silent_stage) -> dict[str, Any]:
@@ -64,7 +69,7 @@ def status(file: Path | Pipe, stage: Stage = silent_stage) -> dict[str, Any]:
             described = snapshot.describe()
             described["warnings"] += snapshot.find_obstacles(Limits())
             return described
-    return describe(file, verify_backup(file, stage))
+    return describe(file, verify_backup(file, stage), read_file_contents(file))
 
 
 def _status_of_pipe(pipe: Pipe, stage: Stage) -> dict[str, Any]:
@@ -90,9 +95,42 @@ def receive_backup(
     writer = BackupWriter(directory, _stream_info(download, time_lag_ms))
     try:
         _receive(download, writer, progress)
-        return describe(*writer.finish(made_at, name))
+        path, backup = writer.finish(made_at, name)
+        return describe(path, backup, read_file_contents(path))
     finally:
         writer.abort()
+
+
+class Received(NamedTuple):
+    """A backup in a destination."""
+
+    name: str
+    described: dict[str, Any]
+    contents: Contents
+
+
+def store_backup(
+    download: Download,
+    time_lag_ms: int,
+    destination: Destination,
+    name_for: Callable[[Contents], str] | None = None,
+    progress: Progress = no_progress,
+) -> Received:
+    """Receive and verify a backup, and put it under `name_for(contents)` or, by default, a timestamped name.
+
+    Raises the errors of `receive_backup`, `name_for` and the destination.
+    """
+    with destination.staging() as directory:
+        described = receive_backup(download, time_lag_ms, directory, partial(timestamped_path, directory), progress)
+        file = Path(described["file"])
+        try:
+            contents = read_file_contents(file)
+            name = file.name if name_for is None else name_for(contents)
+            destination.put(file, name)
+        except BaseException:
+            file.unlink(missing_ok=True)
+            raise
+    return Received(name, described | {"file": destination.locate(name)}, contents)
 
 
 def pipe_backup(download: Download, time_lag_ms: int, output: BinaryIO, progress: Progress) -> dict[str, Any]:
@@ -109,7 +147,7 @@ def pipe_backup(download: Download, time_lag_ms: int, output: BinaryIO, progress
             if writer.written_bytes:
                 raise BadBackup(f"the backup on standard output is incomplete; discard it: {error}") from error
             raise
-        return describe("standard output", writer.finish(made_at))
+        return describe("standard output", writer.finish(made_at), read_contents(writer.read, "the backup"))
 
 
 def _stream_info(download: Download, time_lag_ms: int) -> StreamInfo:
@@ -130,40 +168,9 @@ def _now() -> str:
 def timestamped_path(directory: Path, backup: Backup) -> Path:
     """Return the path for a backup in `directory`, named by its cluster, time and index."""
     when = re.sub(r"[-:]", "", backup.made_at)
-    cluster = re.sub(r"[^A-Za-z0-9._-]", "_", backup.cluster)
-    return directory / f"{cluster}-{when}-{backup.index}{SUFFIX}"
+    return directory / f"{file_prefix(backup.cluster)}-{when}-{backup.index}{SUFFIX}"
 
 
-def retain(directory: Path, keep: int, newest: Path) -> list[Path]:
-    """Remove all but the newest `keep` backups of a cluster from the directory, and return the removed paths.
-
-    Backups are ordered by revision, not by timestamp. Only files that have a timestamped name and belong to the same
-    cluster as `newest` are considered. `newest` is always kept.
-    """
-    others = _backups_of(read_backup(newest).cluster, directory)
-    others.pop(newest, None)
-    oldest_first = sorted(others, key=lambda path: (others[path].revision, others[path].index, path.name))
-    removed = oldest_first[: max(0, len(others) - (keep - 1))]
-    for path in removed:
-        path.unlink()
-    return removed
-
-
-def prune_archive(directory: Path, archive: Path, cluster: str) -> list[Path]:
-    """Remove the archived segments that no backup of the cluster in `directory` needs, and return their paths."""
-    from fastkv.storage.archive_read import prune
-
-    indexes = [backup.index for backup in _backups_of(cluster, directory).values()]
-    return prune(archive, min(indexes)) if indexes else []
-
-
-def _backups_of(cluster: str, directory: Path) -> dict[Path, Backup]:
-    """Return a cluster's backups that have timestamped names. Files with an invalid trailer are skipped."""
-    found = {}
-    for path in directory.glob(f"*{SUFFIX}"):
-        if _NAME.fullmatch(path.name):
-            with contextlib.suppress(BadBackup):
-                backup = read_backup(path)
-                if backup.cluster == cluster:
-                    found[path] = backup
-    return found
+def file_prefix(cluster: str) -> str:
+    """Return how the timestamped names of a cluster's backups begin. Two clusters can have the same prefix."""
+    return re.sub(r"[^A-Za-z0-9._-]", "_", cluster)

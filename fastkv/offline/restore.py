@@ -56,6 +56,7 @@ from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stag
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
+from fastkv.storage.lineage import Lineage
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
 from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, reserve_lock_file, set_meta
@@ -370,7 +371,7 @@ def _replay_archive(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: P
     """Apply the archived entries after the backup, up to the target, and return the resulting meta record."""
     assert plan.archive is not None
     with stage("reading the archive"):
-        archive = _choose_archive(plan.archive, backup, plan.target)
+        archive = _choose_archive(plan.archive, backup, Lineage.of(backup.cluster, meta.membership), plan.target)
     last, revision = _last_index(archive, backup, plan.target), plan.target.revision
     if last > backup.index and revision != backup.revision:
         meta = _replay(plan, store, archive.entries(backup.index + 1, last), last, stage)
@@ -384,7 +385,7 @@ def _replay(plan: RestorePlan, store: Path, segments: Iterator[Segment], last: i
         return replay.run(segments, last, plan.target.revision, progress)
 
 
-def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> ArchivedLog:
+def _choose_archive(directory: Path, backup: Backup, lineage: Lineage, target: RestoreTarget) -> ArchivedLog:
     """Return the run that continues the backup the furthest. Raises BadArchive if there is none."""
     runs = find_runs(directory)
     if not runs:
@@ -403,6 +404,8 @@ def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> A
             problems.append(
                 f"{run} has entries {archive.first} to {archive.last}, but the backup ends at {backup.index}"
             )
+        elif not archive.is_log_of(lineage):
+            problems.append(f"{run} is from another cluster that is also named {backup.cluster!r}")
         else:
             found.append(archive)
     if not found:

@@ -6,12 +6,14 @@ Only entries that are known to be committed are used. The commit index comes fro
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
 from fastkv.raft_log_types import Segment
 from fastkv.storage.archive import METADATA_FILE, TIMES_FILE
+from fastkv.storage.lineage import Lineage
 from fastkv.storage.wal.format import (
     SEGMENT_HEADER_BYTES,
     WAL_RECORD_HEADER_BYTES,
@@ -56,10 +58,15 @@ def first_needed_segment(segments: list[tuple[int, Path]], index: int) -> int:
     return segments[0][0] if segments else 0
 
 
-def prune(directory: Path, index: int) -> list[Path]:
-    """Remove the segments that have no entries after `index`, oldest first, and return their paths."""
+def prune(directory: Path, index: int, owners: Collection[Lineage]) -> list[Path]:
+    """Remove the segments that have no entries after `index`, oldest first, and return their paths.
+
+    Other clusters may share the directory, so only the runs of the members of `owners` are touched.
+    """
     removed = []
     for run in find_runs(directory):
+        if not _is_written_by(run, owners):
+            continue
         segments = find_segments(run)
         needed = first_needed_segment(segments, index)
         for segment_id, path in segments:
@@ -69,13 +76,20 @@ def prune(directory: Path, index: int) -> list[Path]:
     return removed
 
 
+def _is_written_by(run: Path, owners: Collection[Lineage]) -> bool:
+    try:
+        writer = _read_metadata(run)
+    except BadArchive:
+        return False        # it may be another cluster's
+    return any(owner.has_member(writer.cluster, writer.disk) for owner in owners)
+
+
 class ArchivedLog:
     """One run, from entry `after` on. The constructor raises BadArchive if the run is corrupt, or OSError."""
 
     def __init__(self, run: Path, after: int) -> None:
         self.path = run
-        metadata = _read_metadata(run)
-        self.cluster, self.node_id = metadata["cluster"], metadata["node_id"]
+        self.cluster, self.node_id, self._disk = _read_metadata(run)
         try:
             segments = find_segments(run)
             found = scan(
@@ -89,12 +103,20 @@ class ArchivedLog:
         if found is None:
             raise BadArchive(f"the archive in {run} is empty")
         self._index, self._salt = found.index, found.salt
+        self._configurations = [membership for _, membership in found.configurations]
         self._times = _read_times(run)
         known = max([found.hard_state.commit, *(index for _, index in self._times)])
         self.first = found.index.base_index + 1
         """The oldest available entry."""
         self.last = min(found.index.last_index, known)
         """The newest available entry that is known to be committed."""
+
+    def is_log_of(self, lineage: Lineage) -> bool:
+        """Return whether a member of that cluster wrote the run, or a node that joined it later."""
+        if lineage.has_member(self.cluster, self._disk):
+            return True
+        peers = {disk for each in self._configurations for disk in Lineage.of(self.cluster, each).members}
+        return any(lineage.has_member(self.cluster, disk) for disk in peers)
 
     def index_at(self, moment: float) -> int:
         """Return the commit index that the node had recorded at `moment`, by its own clock, or 0 if there is none."""
@@ -115,10 +137,18 @@ class ArchivedLog:
         return self._index.term_at(index)
 
 
-def _read_metadata(run: Path) -> dict[str, str]:
+class _Writer(NamedTuple):
+    """The node that wrote a run."""
+
+    cluster: str
+    node_id: str
+    disk: int
+
+
+def _read_metadata(run: Path) -> _Writer:
     try:
         metadata = json.loads((run / METADATA_FILE).read_bytes())
-        return {"cluster": str(metadata["cluster"]), "node_id": str(metadata["node_id"])}
+        return _Writer(str(metadata["cluster"]), str(metadata["node_id"]), int(metadata["disk"]))
     except (OSError, ValueError, LookupError, TypeError) as error:
         raise BadArchive(f"cannot read the cluster and node ID from {run / METADATA_FILE}: {error}") from error
 

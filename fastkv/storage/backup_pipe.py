@@ -59,7 +59,7 @@ class PipeWriter:
         if self.nbytes != self._info.nbytes:
             raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {self._info.nbytes}")
         self._write_chunk()
-        meta, keys, cluster, node = read_content(self._read, Path("the backup"))
+        meta, keys, cluster, node = read_content(self.read, Path("the backup"))
         backup = describe_state(self._info, meta, keys, cluster, node, self._checksum.intdigest(), made_at)
         self._write(encode_trailer(backup))
         return backup
@@ -87,7 +87,8 @@ class PipeWriter:
         except OSError as error:
             raise StorageError(f"cannot write the backup to standard output: {error.strerror}") from error
 
-    def _read(self, offset: int, nbytes: int) -> bytes:
+    def read(self, offset: int, nbytes: int) -> bytes:
+        """Return bytes of the first chunk or the tail. Raises ValueError for others."""
         if offset + nbytes <= len(self._first_chunk):
             return self._first_chunk[offset : offset + nbytes]
         if self._tail_offset is None or offset < self._tail_offset:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import struct
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import IO
@@ -44,6 +44,7 @@ _NODE = struct.Struct("<IHH")
 """Value length (in a branch: child page), flags (in a branch: its upper bits), key length."""
 _MAGIC = 0xBEEF_C0DE
 _OVERFLOW_FLAG = 0x01
+_MAX_DEPTH = 32
 
 Read = Callable[[int, int], bytes]
 """Takes an offset and a length. Raises ValueError if those bytes are missing."""
@@ -132,40 +133,53 @@ class PortableBackupWriter:
 
 def read_content(read: Read, path: Path) -> tuple[StoreMeta, int, str, str]:
     """Read the meta record, key count, cluster name and node id from a compacted copy of a store. Raises BadBackup."""
+    stored, identity = read_record(read, b"meta", META_KEY), read_record(read, b"meta", IDENTITY_KEY)
+    if stored is None or identity is None:
+        raise BadBackup("the received snapshot is corrupt: cannot read its meta record: it is missing")
+    try:
+        meta = decode_meta(stored, path)
+    except StorageError as error:
+        raise BadBackup(f"the received snapshot is corrupt: cannot read its meta record: {error}") from error
+    cluster, _, node = identity.decode(errors="replace").partition("\0")
+    return meta, count_user_keys(meta, read_record(read, b"sessions", KEY_COUNTS_KEY)), cluster, node
+
+
+def read_record(read: Read, tree: bytes, key: bytes) -> bytes | None:
+    """Return a record of a compacted copy of a store, or None if the tree has no such key. Raises BadBackup."""
     try:
         magic, page_bytes, _, _ = _META_PAGE.unpack(read(0, _META_PAGE.size))
         if magic != _MAGIC:
             raise ValueError("it is not an LMDB file")
         pages = [_META_PAGE.unpack(read(offset, _META_PAGE.size)) for offset in (0, page_bytes)]
         _, _, main, _ = max(pages, key=lambda page: page[3])
-        trees = dict(_entries(read, page_bytes, *_TREE.unpack(main)))
-        records = dict(_entries(read, page_bytes, *_TREE.unpack(trees[b"meta"])))
-        cluster, _, node = records[IDENTITY_KEY].decode(errors="replace").partition("\0")
-        system_records = _entries(read, page_bytes, *_TREE.unpack(trees[b"sessions"]))
-        key, record = next((item for item in system_records if item[0] >= KEY_COUNTS_KEY), (b"", b""))
-        meta = decode_meta(records[META_KEY], path)
-        return meta, count_user_keys(meta, record if key == KEY_COUNTS_KEY else None), cluster, node
-    except (KeyError, ValueError, struct.error, StorageError) as error:
+        if (described := _find(read, page_bytes, main, tree)) is None:
+            raise ValueError(f"it has no tree {tree.decode()!r}")
+        return _find(read, page_bytes, described, key)
+    except (ValueError, struct.error) as error:
         raise BadBackup(f"the received snapshot is corrupt: cannot read its meta record: {error}") from error
 
 
-def _entries(read: Read, page_bytes: int, depth: int, root: int) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the keys and values of a B+tree."""
-    if not depth:
-        return
-    page = read(root * page_bytes, page_bytes)
-    (offsets_end,) = struct.unpack_from("<H", page, 12)
-    for (offset,) in struct.iter_unpack("<H", page[_PAGE_HEADER_BYTES:offsets_end]):
-        size, flags, key_bytes = _NODE.unpack_from(page, offset)
-        value_at = offset + _NODE.size + key_bytes
-        key = page[offset + _NODE.size : value_at]
-        if depth > 1:
-            yield from _entries(read, page_bytes, depth - 1, size | flags << 32)
-        elif flags & _OVERFLOW_FLAG:
-            (first_page,) = struct.unpack_from("<Q", page, value_at)
-            yield key, read(first_page * page_bytes + _PAGE_HEADER_BYTES, size)
-        else:
-            yield key, page[value_at : value_at + size]
+def _find(read: Read, page_bytes: int, tree: bytes, key: bytes) -> bytes | None:
+    """Return the value of a key in a B+tree."""
+    depth, page_number = _TREE.unpack(tree)
+    if depth > _MAX_DEPTH:
+        raise ValueError(f"a tree has {depth} levels")
+    for level in reversed(range(depth)):
+        page = read(page_number * page_bytes, page_bytes)
+        (offsets_end,) = struct.unpack_from("<H", page, 12)
+        for position, (offset,) in enumerate(struct.iter_unpack("<H", page[_PAGE_HEADER_BYTES:offsets_end])):
+            size, flags, key_bytes = _NODE.unpack_from(page, offset)
+            value_at = offset + _NODE.size + key_bytes
+            found = page[offset + _NODE.size : value_at]
+            if level:
+                if position == 0 or found <= key:       # the first child of a branch has no lower bound
+                    page_number = size | flags << 32
+            elif found == key and flags & _OVERFLOW_FLAG:
+                (first_page,) = struct.unpack_from("<Q", page, value_at)
+                return read(first_page * page_bytes + _PAGE_HEADER_BYTES, size)
+            elif found == key:
+                return page[value_at : value_at + size]
+    return None
 
 
 def read_exactly(file: IO[bytes], offset: int, nbytes: int) -> bytes:

@@ -52,6 +52,16 @@ def quota(live: str, limit: str = "100+0x30", evictable: str = "0+0x30", db: str
     return series
 
 
+NEVER = -1_800_000_000
+"""The timestamp 0, relative to today. promtool's clock starts at 0, so earlier times are negative."""
+
+
+def backups(*times: str, slots: str = "8192+0x40 _x15 8192+0x14") -> dict[str, str]:
+    """Return the time of the last backup on each node of a shard."""
+    series = {on("fastkv_last_backup_timestamp_seconds", f"n{i + 1}"): values for i, values in enumerate(times)}
+    return series | {on("fastkv_shard_slots", "n1"): slots}
+
+
 def syncs(fast: str, slow: str) -> dict[str, str]:
     bucket = "fastkv_wal_fsync_duration_seconds_bucket"
     return {
@@ -292,6 +302,14 @@ CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvShardUsersOutdated": [
         Fires("4m", {on("fastkv_shard_users_outdated", "n1"): "1+0x9"}, {HEAD: "n1 has outdated users and roles"}),
         Quiet("4m", {on("fastkv_shard_users_outdated", "n1"): "0 0 0 0 1 0"}),
+    ],
+    "FastkvShardBackupMissing": [
+        Fires("70m", backups(f"{NEVER}+0x70", f"{NEVER}+0x70"), {"{}": "fastkv has no recent backup"}),
+        Fires("70m", backups("-94000+0x40 _x15 -94000+0x14"), {"{}": "fastkv has no recent backup"}),     # a restart
+        Quiet("70m", backups(f"{NEVER}+0x70", "-86400+0x70")),
+        Quiet("70m", backups(f"{NEVER}+0x70", f"{NEVER}+0x64 3900+0x5")),
+        Quiet("70m", backups(f"{NEVER}+0x70", slots="0+0x70")),
+        Quiet("70m", backups(f"{NEVER}+0x70", slots="0+0x40 8192+0x29")),      # a new shard has an hour
     ],
     "FastkvSplitStalled": [
         Fires("4m", {on("fastkv_shard_split_stalled", "n1"): "1+0x9"}, {HEAD: "n1 cannot continue its split"}),

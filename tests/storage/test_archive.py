@@ -13,9 +13,12 @@ from fastkv.errors import BadArchive
 from fastkv.raft_log_types import HardState
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import ArchivedLog, find_runs, prune
+from fastkv.storage.lineage import Lineage
 from fastkv.storage.wal.recovery import find_segments
-from tests.storage.archived import archived, the_run
+from tests.storage.archived import DISK, archived, the_run
 from tests.storage.logs import CLUSTER, NODE, entries_of, fill, opened, patch, run, write
+
+OWNER = Lineage(CLUSTER, frozenset({DISK}))
 
 
 def test_the_archive_matches_the_log(tmp_path: Path) -> None:
@@ -190,11 +193,23 @@ def test_corruption_is_rejected(whole: Path, tmp_path: Path) -> None:
             ArchivedLog(copy, 0)
 
 
+@pytest.mark.parametrize(
+    "other",
+    [
+        Lineage("another name", OWNER.members),
+        Lineage(CLUSTER, frozenset({DISK + 2})),
+        Lineage(CLUSTER, frozenset({DISK + 2}), former_members=OWNER.members),      # restored under the same name
+    ],
+)
+def test_another_cluster_prunes_nothing(whole: Path, tmp_path: Path, other: Lineage) -> None:
+    assert prune(Path(shutil.copytree(whole, tmp_path / "run")), 1 << 40, [other]) == []
+
+
 def test_segments_that_no_backup_needs_are_removed(whole: Path, tmp_path: Path) -> None:
     copy = Path(shutil.copytree(whole, tmp_path / "run"))
     segments = len(find_segments(copy))
-    removed = prune(copy, 60)
+    removed = prune(copy, 60, [OWNER])
     assert 0 < len(removed) < segments
     assert sorted(entries_of(ArchivedLog(copy, 60).entries(61, 90))) == list(range(61, 91))
-    assert prune(copy, 60) == []
-    assert len(prune(copy, 1 << 40)) == segments - len(removed) - 1       # the newest stays: it grows
+    assert prune(copy, 60, [OWNER]) == []
+    assert len(prune(copy, 1 << 40, [OWNER])) == segments - len(removed) - 1       # the newest stays: it grows

@@ -92,7 +92,7 @@ s3:                           # for backups and restores
   secretName: ""              # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Default: NAME-s3
   rcloneImage: rclone/rclone:1.73.3
 backup:
-  to: ""                      # BUCKET/PREFIX; enables the CronJob
+  to: ""                      # BUCKET/PREFIX; enables the CronJob. Give all shards the same `backup` values
   schedule: "15 3 * * *"
   keep: 14
   deadlineSeconds: 21600

@@ -32,7 +32,9 @@ def run():
 
     def split():
         sh(begin)
-        sh(f"BACKUP=backups/nightly/{sh(rclone('lsf :s3:backups/nightly')).strip()}\n{finish}")
+        (saved,) = sh(rclone("lsf :s3:backups/nightly")).split()
+        assert sh(rclone(f"lsf :s3:backups/nightly/{saved}")).split() == ["a.fkvbackup", "b.fkvbackup", "shards.json"]
+        sh(f"BACKUP=backups/nightly/{saved}a.fkvbackup\n{finish}")
 
     password = sh("kubectl get secret shop-admin -o jsonpath={.data.password} | base64 -d")
     login = {"username": "admin", "password": password, "ssl": True, "ssl_ca_certs": "certs/ca.crt"}

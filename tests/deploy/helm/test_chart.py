@@ -1,6 +1,7 @@
 """What the chart renders, including the resources of operators that test_lifecycle.py does not run."""
 
 import json
+import re
 import shlex
 import subprocess
 import sys
@@ -47,6 +48,16 @@ def test_the_package_has_the_alerts_the_dashboard_and_a_certificate_for_every_na
     assert [name for name in labels if selector <= labels[name].items()] == ["shop-peers"]
     needed = {monitor["endpoints"][0]["tlsConfig"]["serverName"], "shop.prod.svc", "shop-4.example.com"}
     assert needed <= set(found["Certificate", "shop-tls"]["spec"]["dnsNames"])
+
+
+def test_a_shard_s_backup_job_may_connect_to_the_other_shards():
+    found = render("backup.to=bucket/a", "shards.group=all")
+    job = found["CronJob", "shop-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+    admitted = found["NetworkPolicy", "shop"]["spec"]["ingress"][0]["from"]
+    assert {"podSelector": {"matchLabels": {"all-client": "true"}}} in admitted
+    assert job["metadata"]["labels"]["all-client"] == "true"
+    variables = set(re.findall(r"\$([A-Z]+_[A-Z]+)", (CHART / "files/backup.sh").read_text()))
+    assert variables <= {each["name"] for each in job["spec"]["containers"][0]["env"]}
 
 
 @pytest.mark.needs("promtool")

@@ -172,8 +172,6 @@ resources:
 - {name: RCLONE_S3_ENDPOINT, value: {{ .Values.s3.endpoint | quote }}}
 - {name: RCLONE_S3_REGION, value: {{ .Values.s3.region | quote }}}
 - {name: RCLONE_S3_NO_CHECK_BUCKET, value: "true"}
-# A streamed upload has at most 10,000 chunks.
-- {name: RCLONE_S3_CHUNK_SIZE, value: 64M}
 {{- range list "ACCESS_KEY_ID" "SECRET_ACCESS_KEY" }}
 - name: RCLONE_S3_{{ . }}
   valueFrom:

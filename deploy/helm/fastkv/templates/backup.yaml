@@ -16,6 +16,11 @@ spec:
         metadata:
           labels:
             {{ .Release.Name }}-client: "true"
+            {{- with (.Values.shards).group }}
+            {{- if ne . $.Release.Name }}
+            {{ . }}-client: "true"
+            {{- end }}
+            {{- end }}
         spec:
           {{- include "fastkv.pod" . | nindent 10 }}
           restartPolicy: Never
@@ -27,6 +32,8 @@ spec:
               env:
                 - {name: BACKUP_TO, value: {{ .Values.backup.to | quote }}}
                 - {name: BACKUP_KEEP, value: {{ int .Values.backup.keep | quote }}}
+                - name: JOB_NAME
+                  valueFrom: {fieldRef: {fieldPath: "metadata.labels['job-name']"}}
                 {{- include "fastkv.s3Env" . | nindent 16 }}
                 {{- include "fastkv.clientEnv" . | nindent 16 }}
               {{- include "fastkv.jobResources" . | nindent 14 }}

@@ -1,0 +1,328 @@
+"""Backups of shards: the shipped schedules, dead shards, retention, shared archives and object storage."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from fastkv.storage.archive_read import ArchivedLog, find_runs
+from tests.framework.clients import binary_client, cli_environment
+from tests.framework.cluster import eventually
+from tests.shards.deployment import HIGH, LOW, Deployment, release
+
+pytestmark = pytest.mark.e2e
+
+DEPLOY = Path(__file__).parents[2] / "deploy"
+LAST_BACKUP = "last_backup_timestamp_seconds"
+
+
+@pytest.fixture
+def backups(tmp_path):
+    (tmp_path / "backups").mkdir()
+    return tmp_path / "backups"
+
+
+def last_backups(cluster):
+    return [node.metric(LAST_BACKUP) for node in cluster]
+
+
+def listing(directory):
+    """Return the names in a directory, and in its sets."""
+    return {path.name: path.is_dir() and sorted(each.name for each in path.iterdir()) for path in directory.iterdir()}
+
+
+def back_up(deployment, *arguments):
+    """Run `shard backup`, and return its exit status and result."""
+    result = deployment.attempt("shard", "backup", "--json", *arguments)
+    assert result.stdout, (result.output, result.exception)
+    return result.exit_code, json.loads(result.stdout)
+
+
+def restore_all(deployment, directory, *names):
+    new = [deployment.add(name) for name in names]
+    for cluster in new:
+        deployment.callback(deployment.attempt, "cluster", "stop", "--data-dir", cluster.directory / "data")
+    command = [sys.executable, "-m", "fastkv", "shard", "restore", directory, *(cluster.config for cluster in new)]
+    subprocess.run(command, env=os.environ | cli_environment(deployment.seed), check=True)
+    return new
+
+
+def test_a_backup_of_one_shard_says_so(deployment, tmp_path):
+    a, b = deployment.start(a=1, b=1)
+    warning = "only the slots 0-8191 of shard a; to back up all shards, use `fastkv shard backup`"
+    command = [sys.executable, "-m", "fastkv", "snapshot", "save", "-", "--endpoints", a.endpoints]
+    assert warning in subprocess.run(command, capture_output=True, check=True).stderr.decode()
+    deployment.run("snapshot", "save", tmp_path / "stale", "--stale")
+    assert last_backups(a) == [0]       # one is unverified, and the other may be old
+
+    assert warning in deployment.attempt("snapshot", "save", tmp_path / "text").stderr
+    for arguments in ("save", tmp_path / "json"), ("status", tmp_path / "json"):
+        described = json.loads(deployment.run("snapshot", *arguments, "--json"))
+        assert (described["shard"], described["slots"], described["partial"]) == ("a", "0-8191", True)
+    assert last_backups(a) > [0] == last_backups(b)
+
+    assert "--directory names backups by date" in deployment.refusal("shard", "backup", tmp_path)
+    deployment.run("shard", "backup", "--directory", tmp_path)
+    for arguments in (), (tmp_path / "new", "--keep", 1), ("--remote", "bucket"), ("--directory", ".", "--run", 1):
+        assert deployment.attempt("shard", "backup", *arguments).exit_code == 2
+    assert "not to 'b'" in deployment.refusal("shard", "backup", "--directory", tmp_path, "--cluster", "b")
+
+
+def test_a_dead_shard_fails_the_backup_and_costs_no_other(deployment, backups):
+    a, b = deployment.start(a=1, b=1)
+    nightly = ("--directory", backups, "--keep", 1, "--endpoints", a.endpoints, "--timeout", 3)
+    status, complete = back_up(deployment, *nightly[:-2])
+    assert status == 0
+    kept = {Path(complete["directory"]).name: ["a.fkvbackup", "b.fkvbackup", "shards.json"]}
+
+    for dead, alive in (b, a), (a, b):      # the endpoints are those of a alone
+        before = last_backups(dead)
+        for node in dead:
+            node.kill()
+        status, result = back_up(deployment, *nightly)
+        assert (status, result["failed"]) == (4, [dead.name])
+        assert f"shard {dead.name} was not backed up" in result["error"]
+        kept[Path(result["directory"]).name] = sorted([f"{alive.name}.fkvbackup", "incomplete.json"])
+        assert listing(backups) == kept
+        dead.start()
+        assert last_backups(dead) == before > [0]
+
+    status, result = back_up(deployment, *nightly[:-2])
+    assert (status, len(result["removed"])) == (0, 3)
+    assert list(listing(backups)) == [Path(result["directory"]).name]
+
+
+@pytest.mark.long
+def test_a_set_with_a_missing_file_is_not_the_last_complete_one(deployment, backups):
+    _, b = deployment.start(a=1, b=1)
+    intact, damaged = (Path(back_up(deployment, "--directory", backups)[1]["directory"]) for _ in range(2))
+    (damaged / "b.fkvbackup").unlink()
+    b.close()
+    _, result = back_up(deployment, "--directory", backups, "--keep", 1)
+    assert (result["removed"], intact.exists()) == ([str(damaged)], True)
+
+
+@pytest.mark.long
+def test_another_cluster_at_a_shard_s_address_is_not_its_backup(deployment, backups):
+    _, b = deployment.start(a=1, b=1)
+    (node,) = b
+    node.kill()
+    shutil.rmtree(node.data_path)
+    b.start()
+    status, result = back_up(deployment, backups)
+    assert (status, result["code"], result["failed"]) == (1, "WRONG_CLUSTER", ["b"])
+    assert sorted(listing(backups)) == ["a.fkvbackup", "incomplete.json"]
+
+
+@pytest.mark.long
+@pytest.mark.sample
+def test_the_shipped_timer_follows_a_cluster_through_init_and_a_split(tmp_path, backups):
+    unit = (DEPLOY / "systemd/fastkv-backup.service").read_text()
+    command = re.search(r"^ExecStart=\S+ (.*)", unit, re.MULTILINE)[1]
+    command = command.replace("/backup", str(backups)).replace("--keep 14", "--keep 2")
+    with Deployment(tmp_path, secure=True) as deployment:
+        a = deployment.add("a", 3)
+        a.start()
+        deployment.run("role", "set", "backup", "--right", "backup")
+        deployment.run("user", "set", "job", "--role", "backup")
+        token = json.loads(deployment.run("token", "create", "job", "--json"))["token"]
+        login = {"FASTKV_ENDPOINTS": a.endpoints, "FASTKV_CA": deployment.ca, "FASTKV_ACCESS_TOKEN": token}
+
+        def run_timer():
+            arguments = [sys.executable, "-m", "fastkv", *shlex.split(command), "--timeout", "60"]
+            done = subprocess.run(arguments, env=os.environ | login, capture_output=True, text=True, check=False)
+            assert (done.returncode, done.stderr) == (0, "")
+            return sorted(listing(backups).values(), key=lambda names: len(names or ()))
+
+        with deployment.client() as kv:
+            kv.put_many({f"key-{number}": "v" for number in range(200)})
+        deployment.run("snapshot", "save", "--directory", backups)      # as the timer of 0.5 did
+        deployment.run("put", "key-0", "changed")
+        assert run_timer() == [False, False]
+        assert min(last_backups(a)) > 0
+
+        deployment.run("shard", "init", a.endpoints)
+        alone = ["a.fkvbackup", "shards.json"]
+        assert run_timer() == [False, alone]
+
+        d = deployment.split(a, deployment.add("d"))
+        deployment.wait_until_serving(a, d)
+        assert last_backups(d) == [0]
+        assert run_timer() == [alone, ["a.fkvbackup", "d.fkvbackup", "shards.json"]]
+        assert last_backups(d) > [0]
+
+        (newest,) = backups.glob("*/d.fkvbackup")
+        new = restore_all(deployment, newest.parent, "a2", "d2")
+        deployment.wait_until_serving(*new)
+        assert last_backups(new[0]) == [0]
+        with binary_client(*new[0], follow_leader=True) as kv:
+            assert len(list(kv.scan(prefix="key-"))) == 200
+
+        before = listing(backups)
+        assert back_up(deployment, "--directory", backups, "--keep", 1, "--endpoints", new[0].endpoints)[0] == 0
+        assert before.items() <= listing(backups).items()
+
+
+@pytest.mark.long
+def test_a_backup_during_a_split_has_all_slots_or_fails(deployment, backups):
+    (a,) = deployment.start(a=1)
+    d = deployment.begin(a, deployment.add("d"))
+    d.start()
+    refusal = deployment.refusal("snapshot", "save", backups / "standby", "--endpoints", d.endpoints)
+    assert "is the standby of a split" in refusal
+    assert "leader" not in refusal
+    status, result = back_up(deployment, backups / "during", "--endpoints", d.endpoints)
+    assert (status, [each["slots"] for each in result["shards"]]) == (0, ["0-16383"])
+
+    a.leader().put(HIGH, "v")
+    release(a, d)
+    deployment.wait_until_serving(a, d)
+    status, result = back_up(deployment, backups / "after")
+    assert (status, [each["slots"] for each in result["shards"]]) == (0, ["0-8191", "8192-16383"])
+
+
+# -- a shared archive --------------------------------------------------------------------------------------------------
+
+
+def archiving(archive):
+    return {"backup": {"archive_dir": str(archive), "archive_interval_s": 1}, "storage": {"segment_bytes": 65536}}
+
+
+def fill_log(cluster, key, value):
+    """Write several segments that end with `value`, and wait until they are archived."""
+    with binary_client(cluster.leader()) as kv:
+        for _ in range(12):
+            kv.put(key, bytes(20_000))
+        revision = kv.put(key, value)
+    (node,) = cluster
+    applied, disk = node.health()["applied_index"], json.loads((node.data_path / "identity.json").read_text())["disk"]
+    archive = cluster.directory.parent / "archive"
+    run = eventually(lambda: next((each for each in find_runs(archive) if f"{disk:016x}" in each.name), None))
+    eventually(lambda: (run / "times").exists() and int((run / "times").read_text().split()[-1]) >= applied)
+    return run, revision
+
+
+@pytest.mark.parametrize("command", [("snapshot", "save"), pytest.param(("shard", "backup"), marks=pytest.mark.long)])
+def test_a_new_shard_prunes_only_its_own_archive(tmp_path, backups, command):
+    archive = tmp_path / "archive"
+    with Deployment(tmp_path, settings=archiving(archive)) as deployment:
+        (a,) = deployment.start(a=1)
+        deployment.run(*command, "--directory", backups)
+        (old,) = backups.glob("**/*.fkvbackup")
+        _, revision = fill_log(a, LOW, "wanted")
+        d = deployment.split(a, deployment.add("d"))
+        run, _ = fill_log(d, HIGH, "v")
+
+        pruning = ("--directory", backups, "--keep", 1 if command[0] == "snapshot" else 2, "--archive", archive)
+        removed = json.loads(deployment.run(*command, *pruning, "--endpoints", d.endpoints, "--json"))["removed"]
+        assert {Path(path).parent for path in removed} == {run}
+        restored = deployment.restore(old, deployment.add("a2"), "--archive", archive, "--to-revision", revision)
+        restored.start()
+        deployment.run("shard", "init", "--undo", restored.endpoints)
+        assert deployment.run("get", LOW, "--endpoints", restored.endpoints).strip() == "wanted"
+
+
+def test_clusters_with_one_name_share_a_directory_and_an_archive(tmp_path, backups):
+    archive = tmp_path / "archive"
+    with Deployment(tmp_path, settings=archiving(archive)) as deployment:
+        ours, theirs = (deployment.add(directory, cluster={"name": "shop"}) for directory in ("ours", "theirs"))
+        scheduled = ("snapshot", "save", "--directory", backups, "--keep", 1, "--archive", archive, "--json")
+        for cluster in ours, theirs:
+            cluster.start().put("key", "first")
+        fill_log(theirs, "key", "theirs")
+        old = json.loads(deployment.run(*scheduled, "--endpoints", ours.endpoints))["file"]
+        our_run, _ = fill_log(ours, "key", "ours")
+        their_run, _ = fill_log(theirs, "key", "theirs")
+        assert ArchivedLog(their_run, 0).last > ArchivedLog(our_run, 0).last
+
+        (backups / "shop-20200101T000000Z-1.fkvbackup").write_text("truncated")
+        restored = deployment.restore(old, deployment.add("new"), "--archive", archive)
+        assert restored.start().get("key")[1]["value"] == "ours"
+        removed = json.loads(deployment.run(*scheduled, "--endpoints", theirs.endpoints))["removed"]
+        assert {Path(path).parent for path in removed} == {their_run}
+
+
+# -- object storage ----------------------------------------------------------------------------------------------------
+
+
+def run_job(cluster, bucket, job, **environment):
+    """Run the chart's script as a release's Job does, with a directory as the bucket."""
+    environment = {
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "RCLONE_CONFIG": os.devnull,
+        "RCLONE_CONFIG_S3_TYPE": "local",
+        "FASTKV_ENDPOINTS": cluster.endpoints,
+        "BACKUP_TO": str(bucket),
+        "BACKUP_KEEP": "2",
+        "RELEASE_NAME": cluster.name,
+        "JOB_NAME": f"{cluster.name}-backup-{job}",
+    } | environment
+    command = ["bash", DEPLOY / "helm/fastkv/files/backup.sh"]
+    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.long
+@pytest.mark.needs("rclone")
+def test_the_chart_s_jobs_share_one_backup_of_all_shards(deployment, backups):
+    a, b = deployment.start(a=1, b=1)
+    namesake = deployment.add("namesake", cluster={"name": "a"})
+    namesake.start()
+    with deployment.client() as kv:
+        kv.put_many({LOW: bytes(900_000), f"{LOW}2": bytes(900_000), HIGH: "v"})
+    for cluster, name in (a, "a-20260101T031500Z"), (b, "b-20260101T031500Z"), (namesake, "a-20250101T031500Z"):
+        deployment.save(cluster).rename(backups / f"{name}.fkvbackup")      # as the chart of 0.5 named them
+    for name in "a", "other":
+        (backups / f"{name}-20260102T031500Z.fkvbackup.partial").touch()
+
+    def run_night(number):
+        with ThreadPoolExecutor() as pool:
+            jobs = list(pool.map(lambda cluster: run_job(cluster, backups, number), (a, b)))
+        assert [(job.returncode, job.stderr) for job in jobs] == [(0, "")] * 2
+        assert sum("saved nothing" in job.stdout for job in jobs) == 1
+        return sorted(path.name[:8] for path in backups.glob("*.fkvbackup*")), list(backups.glob("*/shards.json"))
+
+    files, (first,) = run_night(1)
+    assert files == ["a-202501", "a-202601", "b-202601", "other-20"]
+    files, sets = run_night(2)
+    assert (files, len(sets)) == (["a-202501", "other-20"], 2)
+    assert run_job(b, backups, "now").returncode == 0       # a manual Job is never skipped
+    assert not list(first.parent.glob("*"))
+
+    _, high = restore_all(deployment, max(backups.glob("*/shards.json")).parent, "a2", "b2")
+    assert deployment.run("get", HIGH, "--endpoints", high.endpoints).strip() == "v"
+
+
+@pytest.mark.long
+@pytest.mark.needs("rclone")
+def test_the_chart_s_jobs_back_up_each_release_before_init(deployment, backups):
+    clusters = [deployment.add(name) for name in "ab"]
+    for cluster in clusters:
+        cluster.start()
+    for night in range(3):
+        for cluster in clusters:
+            cluster.leader().put("night", str(night))
+            assert run_job(cluster, backups / "new prefix", night).returncode == 0
+    assert sorted(name[0] for name in listing(backups / "new prefix")) == list("aabb")
+
+
+@pytest.mark.long
+@pytest.mark.needs("rclone")
+@pytest.mark.parametrize("fault", ['printf x >> "$3"', "exit 7"])
+def test_a_failed_upload_is_no_backup(deployment, backups, tmp_path, fault):
+    a, b = deployment.start(a=1, b=1)
+    faulty = tmp_path / "bin/rclone"
+    faulty.parent.mkdir()
+    script = f'{shutil.which("rclone")} "$@" || exit\nif [[ $1 = copyto && $2 = */b-* ]]; then FAULT; fi'
+    faulty.write_text("#!/bin/bash\n" + script.replace("FAULT", fault.replace("$3", "${3#s3:}")))
+    faulty.chmod(0o755)
+    job = run_job(a, backups, 1, PATH=f"{faulty.parent}:{Path(sys.executable).parent}:{os.environ['PATH']}")
+    assert (job.returncode, "shard b was not backed up" in job.stderr) == (1, True), job.stderr
+    assert sorted(path.name for path in backups.glob("*/*")) == ["a.fkvbackup", "incomplete.json"]
+    assert last_backups(a) > [0] == last_backups(b)
