@@ -110,15 +110,20 @@ def test_a_set_with_a_missing_file_is_not_the_last_complete_one(deployment, back
 
 
 @pytest.mark.long
-def test_another_cluster_at_a_shard_s_address_is_not_its_backup(deployment, backups):
-    _, b = deployment.start(a=1, b=1)
-    (node,) = b
+@pytest.mark.parametrize("code", ["WRONG_CLUSTER", "CHANGE_REFUSED"], ids=["empty", "restored"])
+def test_a_shard_that_has_lost_its_data_is_not_backed_up(deployment, backups, code):
+    a, _ = deployment.start(a=1, b=1)
+    nightly = ("--directory", backups, "--keep", 1, "--endpoints", a.endpoints)
+    complete = Path(back_up(deployment, *nightly)[1]["directory"])
+    (node,) = a
     node.kill()
     shutil.rmtree(node.data_path)
-    b.start()
-    status, result = back_up(deployment, backups)
-    assert (status, result["code"], result["failed"]) == (1, "WRONG_CLUSTER", ["b"])
-    assert sorted(listing(backups)) == ["a.fkvbackup", "incomplete.json"]
+    if code == "CHANGE_REFUSED":
+        deployment.restore(complete / "a.fkvbackup", a, "--keep-name")
+    a.start()
+    status, result = back_up(deployment, *nightly)
+    assert (status, result["code"], result["failed"], result["removed"]) == (1, code, ["a"], [])
+    assert sorted(listing(Path(result["directory"]))) == ["b.fkvbackup", "incomplete.json"]
 
 
 @pytest.mark.long
@@ -247,6 +252,28 @@ def test_clusters_with_one_name_share_a_directory_and_an_archive(tmp_path, backu
         assert restored.start().get("key")[1]["value"] == "ours"
         removed = json.loads(deployment.run(*scheduled, "--endpoints", theirs.endpoints))["removed"]
         assert {Path(path).parent for path in removed} == {their_run}
+
+
+@pytest.mark.long
+def test_a_cluster_restored_under_its_name_prunes_the_old_archive_only_with_the_old_backups(tmp_path, backups):
+    archive, elsewhere = tmp_path / "archive", tmp_path / "elsewhere"
+    elsewhere.mkdir()
+    with Deployment(tmp_path, settings=archiving(archive)) as deployment:
+
+        def prune(directory):
+            saved = deployment.run("snapshot", "save", "--directory", directory, "--keep", 1, "--archive", archive)
+            return {Path(path).parent for path in re.findall(r"^removed (.*)", saved, re.MULTILINE)}
+
+        old = deployment.add("shop")
+        old.start().put("key", "first")
+        prune(backups)
+        old_run, _ = fill_log(old, "key", "old")
+        old.close()
+        new = deployment.restore(*backups.iterdir(), deployment.add("new", cluster={"name": "shop"}), "--keep-name")
+        new.start()
+        new_run, _ = fill_log(new, "key", "new")
+        assert prune(elsewhere) == {new_run}
+        assert prune(backups) == {backups, old_run}
 
 
 # -- object storage ----------------------------------------------------------------------------------------------------

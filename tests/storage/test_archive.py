@@ -10,13 +10,14 @@ import pytest
 
 from fastkv.chaos.polling import eventually
 from fastkv.errors import BadArchive
+from fastkv.raft import Member, Membership
 from fastkv.raft_log_types import HardState
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import ArchivedLog, find_runs, prune
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.wal.recovery import find_segments
 from tests.storage.archived import DISK, archived, the_run
-from tests.storage.logs import CLUSTER, NODE, entries_of, fill, opened, patch, run, write
+from tests.storage.logs import CLUSTER, NODE, configuration, entries_of, fill, opened, patch, run, write
 
 OWNER = Lineage(CLUSTER, frozenset({DISK}))
 
@@ -203,6 +204,17 @@ def test_corruption_is_rejected(whole: Path, tmp_path: Path) -> None:
 )
 def test_another_cluster_prunes_nothing(whole: Path, tmp_path: Path, other: Lineage) -> None:
     assert prune(Path(shutil.copytree(whole, tmp_path / "run")), 1 << 40, [other]) == []
+
+
+def test_the_run_of_a_node_that_joined_after_a_backup_continues_it(tmp_path: Path) -> None:
+    founder = Member("node-0", "127.0.0.1:1", "", disk=DISK + 2)
+    with archived(tmp_path / "wal", tmp_path / "archive") as kept:
+        kept.fill(3)
+        write(kept.wal, configuration(4, 1, Membership((founder,), ("node-0",)).encode()))
+        kept.fill(3)
+    read = ArchivedLog(the_run(tmp_path / "archive"), 2)
+    assert read.is_log_of(Lineage(CLUSTER, frozenset({founder.disk})))
+    assert not read.is_log_of(Lineage(CLUSTER, frozenset({DISK + 4})))
 
 
 def test_segments_that_no_backup_needs_are_removed(whole: Path, tmp_path: Path) -> None:

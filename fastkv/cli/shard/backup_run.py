@@ -19,7 +19,7 @@ from fastkv.wire.shards import RESTORED, Description
 def describe_endpoints(clusters: Clusters, endpoints: str, cluster: str, destination: Destination) -> list[Description]:
     """Describe the sharded clusters at the endpoints; none if they are not sharded. Raises FastKVError.
 
-    If no endpoint responds, the other shards are asked at their addresses in the newest set.
+    If the shard at the endpoints is down or has lost its data, the others are asked at their addresses in a set.
     """
     try:
         found = asyncio.run(clusters.at_endpoints(endpoints))
@@ -29,26 +29,39 @@ def describe_endpoints(clusters: Clusters, endpoints: str, cluster: str, destina
         if others := _describe_others(clusters, endpoints, destination):
             return others
         raise
+    if not any(each.shards for each in found) and (others := _describe_others(clusters, endpoints, destination)):
+        return others
     names = [each.cluster.name for each in found]
     if cluster and cluster not in names:
         raise WrongCluster(f"{endpoints} belongs to cluster {names[0]!r}, not to {cluster!r}")
     for each in found:
         if each.role == RESTORED:
-            raise ChangeRefused(f"{each.cluster.name} is a restored shard without slots: run `fastkv shard init`")
+            raise _not_initialized(each)
     if len({each.record and each.record.deployment for each in found}) > 1:
         raise ChangeRefused(f"--endpoints has clusters that are not shards of one deployment: {', '.join(names)}")
     return [each for each in found if each.shards]
 
 
+def _not_initialized(found: Description) -> ChangeRefused:
+    return ChangeRefused(f"{found.cluster.name} is a restored shard without slots: run `fastkv shard init`")
+
+
 def _describe_others(clusters: Clusters, endpoints: str, destination: Destination) -> list[Description]:
-    """Describe the shards that were last saved together with one at the endpoints, and still know it."""
-    silent = {str(address) for address in parse_endpoints(endpoints)}
+    """Describe the shards that were last saved together with one at the endpoints, and still expect it there."""
+    addresses = {str(address) for address in parse_endpoints(endpoints)}
+
+    def is_at_endpoints(shard: Shard) -> bool:
+        return not addresses.isdisjoint(shard.addresses)
+
     for stored in find_sets(destination, destination.sizes()):
-        names = {each.shard.name for each in stored.shards if silent.intersection(each.shard.addresses)}
-        others = [endpoints_of(each.shard) for each in stored.shards if each.shard.name not in names]
-        if names and others:
-            found = asyncio.run(clusters.at_endpoints(",".join(others)))
-            return [each for each in found if any(shard.name in names for shard in each.shards)]
+        shards = [each.shard for each in stored.shards]
+        others = [endpoints_of(shard) for shard in shards if not is_at_endpoints(shard)]
+        if others and any(map(is_at_endpoints, shards)):
+            try:
+                found = asyncio.run(clusters.at_endpoints(",".join(others)))
+            except NotDone:
+                return []       # the caller reports on the endpoints themselves
+            return [each for each in found if any(map(is_at_endpoints, each.shards))]
     return []
 
 
@@ -92,7 +105,9 @@ class BackupRun:
         except FastKVError as error:
             self.failures[shard.name] = error
             return
-        if found.record is None or (found.cluster.name, found.record.deployment) != (shard.name, self._deployment):
+        if found.role == RESTORED:
+            self.failures[shard.name] = _not_initialized(found)
+        elif found.record is None or (found.cluster.name, found.record.deployment) != (shard.name, self._deployment):
             message = f"another cluster, {found.cluster.name!r}, is at {endpoints_of(shard)}"
             self.failures[shard.name] = WrongCluster(message)
         else:
