@@ -69,6 +69,7 @@ class Cluster:
         self._rng = random.Random()
         self.endpoints = list(endpoints)
         self._learned: list[Address] = []  # node addresses from the last STATUS response
+        self._learned_from = ""  # the name of their cluster: an address may be stale, or mean another node from here
         self._leader_address: Address | None = None
         self._avoided: Address | None = None  # the last node that failed or had no leader
         self._limiter = ConcurrencyLimiter(settings.max_in_flight, settings.timeout_s)
@@ -146,6 +147,7 @@ class Cluster:
         """Return the router of the second connection, updated with the nodes that this one knows."""
         bypass = self._bypass = self._bypass or Cluster(self.endpoints, self._settings)
         bypass._learned = self._learned or bypass._learned
+        bypass._learned_from = self._learned_from or bypass._learned_from
         bypass._leader_address = self._leader_address
         return bypass
 
@@ -157,7 +159,7 @@ class Cluster:
         try:
             if not isinstance(deadline, float):
                 deadline = await deadline
-            connection = before if before.usable else await self._open(before.address)
+            connection = before if before.usable else await self._open(before.address, before.hello.cluster)
             if connection.hello.node_id != before.hello.node_id:
                 connection.retire()
                 raise Unavailable(f"{before.address} is now node {connection.hello.node_id!r}")
@@ -341,7 +343,7 @@ class Cluster:
 
     async def connected_to(self, address: Address) -> Connection:
         """Open a dedicated connection to one node; the caller must retire it. Raises as `Connection.open` does."""
-        return await self._open(address)
+        return await self._open(address, self._expected_cluster(address))
 
     async def nodes(self) -> list[Address]:
         """Return the addresses of all nodes that this client may contact."""
@@ -374,8 +376,9 @@ class Cluster:
     async def _dial(self) -> FastKVError | None:
         """Try every known node once. Return an error that a retry would repeat; after any other, back off."""
         candidates = self._candidates()
+        expected = {address: self._expected_cluster(address) for address in candidates}
         try:
-            self._adopt(self._owned(await self._dialer.first(candidates)))
+            self._adopt(self._owned(await self._dialer.first(candidates, expected)))
         except AllFailed as failed:
             self.on_unreachable()
             for error in failed.errors:
@@ -387,7 +390,8 @@ class Cluster:
                 return foreign[0]
             reasons = zip(candidates, failed.errors, strict=True)
             tried = "; ".join(f"{node}: {error}" for node, error in reasons)
-            self._unreachable = foreign[0] if foreign else Unavailable(f"no node could be reached: {tried}")
+            is_misdirected = foreign and (self._settings.cluster or not self._learned_from)
+            self._unreachable = foreign[0] if is_misdirected else Unavailable(f"no node could be reached: {tried}")
             await asyncio.sleep(self._dial_backoff.next_s())
             return None
         self._start_leader_search()
@@ -401,8 +405,11 @@ class Cluster:
         known.sort(key=lambda address: address == self._avoided)  # stable sort: the avoided node comes last
         return list(dict.fromkeys(known))
 
-    async def _open(self, address: Address) -> Connection:
-        return self._owned(await self._dialer.open(address))
+    def _expected_cluster(self, address: Address) -> str:
+        return "" if address in self.endpoints else self._learned_from
+
+    async def _open(self, address: Address, cluster: str) -> Connection:
+        return self._owned(await self._dialer.open(address, cluster))
 
     def _owned(self, connection: Connection) -> Connection:
         """Register the connection so that `close` closes it. Raises ClientClosed if the client is already closed."""
@@ -475,14 +482,14 @@ class Cluster:
         reply = await current.request(Opcode.STATUS, b"", deadline)
         leader_id, leader, nodes, shards = _parse_status(reply)
         self.on_shards(shards)
-        self._learned = nodes
+        self._learned, self._learned_from = nodes, current.hello.cluster
         if leader is None or current is not self._current:
             return
         if leader_id == current.hello.node_id:
             self._on_leader = True
             self._leader_address = current.address
             return
-        connection = await self._open(leader)
+        connection = await self._open(leader, current.hello.cluster)
         if connection.hello.leader_id == connection.hello.node_id:
             self._adopt(connection)
         else:

@@ -7,7 +7,8 @@ process. DNS may not respond at all. None of this may delay a caller beyond its 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 
 from fastkv.client.addresses import Address
@@ -40,17 +41,25 @@ class Dialer:
         """A human-readable list of the attempts that await a response; empty if there are none."""
         return "; ".join(self._in_progress)
 
-    async def first(self, addresses: Sequence[Address]) -> Connection:
-        """Connect to the first node that responds, preferring earlier addresses. Raises AllFailed if none does."""
-        return await race([partial(self.open, address) for address in addresses], _close_loser)
+    async def first(self, addresses: Sequence[Address], clusters: Mapping[Address, str] | None = None) -> Connection:
+        """Connect to the first node that responds, preferring earlier addresses. Raises AllFailed if none does.
 
-    async def open(self, address: Address) -> Connection:
-        """Resolve an address and connect to it. Raises the same errors as `Connection.open`."""
-        timeout_s = self._settings.connect_timeout_s
+        `clusters` has the name that is expected at some of the addresses.
+        """
+        expected = clusters or {}
+        return await race([partial(self.open, each, expected.get(each, "")) for each in addresses], _close_loser)
+
+    async def open(self, address: Address, cluster: str = "") -> Connection:
+        """Resolve an address and connect to it. Raises the same errors as `Connection.open`.
+
+        `cluster` is the expected name, if the settings have none.
+        """
+        settings = replace(self._settings, cluster=self._settings.cluster or cluster)
+        timeout_s = settings.connect_timeout_s
         with self._waiting_for(f"no DNS response for {address.host}"):
             found = await self._names.addresses(address.host, timeout_s)
         try:
-            return await race([partial(self._open_at, address, numeric) for numeric in found], _close_loser)
+            return await race([partial(self._open_at, address, numeric, settings) for numeric in found], _close_loser)
         except AllFailed as failed:
             refusals = [error for error in failed.errors if isinstance(error, FastKVError)]
             if refusals or len(found) == 1:
@@ -58,10 +67,10 @@ class Dialer:
             reasons = zip(found, failed.errors, strict=True)
             raise OSError("; ".join(f"{numeric}: {error}" for numeric, error in reasons)) from None
 
-    async def _open_at(self, address: Address, numeric: str) -> Connection:
+    async def _open_at(self, address: Address, numeric: str, settings: Settings) -> Connection:
         where = f" at {numeric}" if numeric != address.host else ""
         with self._waiting_for(f"no response from {address}{where}"):
-            return await Connection.open(address, self._settings, self._on_lost, self._on_silent, numeric=numeric)
+            return await Connection.open(address, settings, self._on_lost, self._on_silent, numeric=numeric)
 
     @contextlib.contextmanager
     def _waiting_for(self, what: str) -> Iterator[None]:
