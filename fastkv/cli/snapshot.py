@@ -417,11 +417,19 @@ def restore(
         click.echo(f"from etcd snapshot {name}, at revision {done['revision']}, with {done['leases']:,} leases")
     else:
         click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
-    click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}; restore {done['restored']}, same on all nodes")
+    click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}")
+    click.echo(f"restore {done['restored']}, which must be the same on all nodes")
     click.echo(f"continues at revision {done['first_revision']}; members {', '.join(done['members'])}")
     if "shard" in done:
-        step = "`fastkv shard split finish`" if standby else "`fastkv shard init` with all shards"
-        click.echo(f"a copy of shard {done['shard']['name']}: start all its nodes, and run {step}")
+        _print_shard(done["shard"], done["directory"])
+
+
+def _print_shard(shard: dict[str, Any], directory: str) -> None:
+    step = "`fastkv shard split finish`" if shard["standby"] else "`fastkv shard init` with all shards"
+    click.echo(f"a copy of shard {shard['name']}, with slots {shard['slots']}: start all its nodes, and run {step}")
+    if shard["splitting"] and not shard["standby"]:
+        remedy = f"If this is meant to be its standby, delete {directory}, and restore with --standby"
+        click.echo(f"warning: shard {shard['name']} was splitting when it was backed up. {remedy}", err=True)
 
 
 def _confirm(survivor: SurvivingNode, *, yes: bool, as_json: bool) -> None:

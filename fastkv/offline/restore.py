@@ -174,6 +174,10 @@ def _open_source(plan: RestorePlan, file: Path | Schema, stage: Stage) -> Iterat
     elif file.is_dir():
         if file.resolve() == plan.config.data_dir.resolve():
             raise RestoreRefused(f"cannot restore {file} in place: give the new cluster another data directory")
+        if not (file / IDENTITY_FILE).exists() and any(file.glob("*.fkvbackup")):
+            raise RestoreRefused(
+                f"{file} is a directory of backups: pass one of them, or restore all shards with `fastkv shard restore`"
+            )
         with locked(file):
             yield SurvivingNode(file, stage)
     elif identify_file(file) is BBOLT:
@@ -278,6 +282,7 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
     revision_bump = 0 if plan.standby or (plan.bump is None and isinstance(source, EtcdSource)) else bump
     if (shard := mark_restored(store, cluster, index if plan.standby else 0)) is not None:
         details["shard"] = {"name": shard.own.name, "slots": shard.own.slots_text, "standby": plan.standby}
+        details["shard"]["splitting"] = shard.split is not None and not shard.released
     meta = replace(meta, applied_index=index + bump, revision=revision + revision_bump, membership=members.encode())
     set_meta(store, meta, encode_identity(cluster, node_id))
     keys = count_user_keys(meta, read_key_counts(store / DATA_FILE))
