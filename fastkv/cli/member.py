@@ -6,10 +6,15 @@ from typing import Any
 
 import click
 
+from fastkv.cli.member_address import check_address
+from fastkv.cli.node_identity import require_related
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import exit_on_error, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.cli.shard_choice import connect_to_shard
+from fastkv.cli.shard_choice import connect_to_shard, select_shard
+from fastkv.client import Client
+from fastkv.client.addresses import Address
+from fastkv.errors import ChangeRefused
 from fastkv.wire.members import MemberStatus
 
 
@@ -52,7 +57,8 @@ def add(
     """Add NODE_ID to the cluster.
 
     RAFT is its binary protocol address and HTTP is its HTTP address, both as host:port. Start the node with `fastkv
-    serve --join`. It joins as a learner and becomes a voter once it has caught up.
+    serve --join`. It joins as a learner and becomes a voter once it has caught up. The command fails if
+    something else answers at RAFT, and warns if nothing does.
 
     \b
     Example:
@@ -100,6 +106,8 @@ def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> Non
 def update(node_id: str, raft: str, http: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Change the addresses of NODE_ID to RAFT and optionally HTTP, both as host:port.
 
+    The command fails if something else answers at RAFT, and warns if nothing does.
+
     \b
     Example:
       fastkv member update node-2 10.0.0.7:9001 10.0.0.7:8081
@@ -136,13 +144,44 @@ def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_js
 def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, *, leaving: str = "") -> None:
     """Execute an admin request and print the members. With `leaving`, execute it only if that node is the leader."""
     with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
-        response = kv.admin({"do": "members"}) if leaving else {}
-        if not leaving or any(one["id"] == leaving and one["is_leader"] for one in response["members"]):
-            response = kv.admin(request)
+        warning = "" if request["do"] == "members" else _check_addresses(request, endpoints, timeout_s)
+        response = _members_unless_leader(kv, leaving) or kv.admin(request)
     if as_json:
-        print_json(response)
-    else:
-        _show(response["members"])
+        print_json(response | ({"warnings": [warning]} if warning else {}))
+        return
+    if warning:
+        click.echo(f"warning: {warning}", err=True)
+    _show(response["members"])
+
+
+def _check_addresses(request: dict[str, Any], endpoints: str, timeout_s: float) -> str:
+    """Check that the endpoints are one cluster, and that a new address leads to its node. Return a warning, or ""."""
+    answered = require_related(select_shard(endpoints, timeout_s).endpoints, timeout_s)
+    cluster = next((each for each in answered if each.members), None)
+    if not request.get("raft") or cluster is None:
+        return ""
+    is_new = request["do"] == "add"
+    try:
+        address = Address.parse(request["raft"])
+    except ValueError:
+        return ""       # the cluster refuses it, as it does the next case
+    if is_new == (request["id"] in cluster.members):
+        return ""
+    warning = check_address(cluster, request["id"], address, timeout_s)
+    if warning and is_new:
+        return f"{warning}. It stays a learner without data until it runs there with --join"
+    return warning
+
+
+def _members_unless_leader(kv: Client, node_id: str) -> dict[str, Any] | None:
+    """Return the members if a node is named and does not lead. Raises ChangeRefused if it is not a member."""
+    if not node_id:
+        return None
+    response = kv.admin({"do": "members"})
+    leads = {one["id"]: one["is_leader"] for one in response["members"]}
+    if node_id not in leads:
+        raise ChangeRefused(f"member {node_id!r} not found; the members are {', '.join(leads)}")
+    return None if leads[node_id] else response
 
 
 def _show(members: list[MemberStatus]) -> None:
