@@ -10,6 +10,8 @@ is `_core/redis/rdb_writer.pyx`.
 
 SUMMARY_FIELD = b"fastkv-summary"
 """The last field of a node's file: a JSON object that counts the `keys`, and the causes of warnings."""
+SHARD_FIELD = b"fastkv-shard"
+"""The name of the shard that wrote the file, if other shards have some of the keys."""
 FIELD_TTLS = (
     "hashes have fields with a TTL, so the file needs Redis 7.4 or later; for Valkey 9, use `fastkv export --format "
     "rdb --target SERVER-VERSION`"

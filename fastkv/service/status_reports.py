@@ -96,6 +96,7 @@ class StatusReports:
         leader, address = self.leader()
         return {
             **self.cluster_status(),
+            "cluster": self._config.cluster.name,
             "leader": {"id": leader, "address": address} if leader else None,
             "health": self.health(),
             "time_lag_ms": self._node.time.recorded_lag_ms,

@@ -14,7 +14,7 @@ from fastkv._core.redis.rdb_writer import RdbWriter, is_unportable_stream
 from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.shards.shard_state import RECORD_KEY, ShardState
-from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb import FIELD_TTLS, SHARD_FIELD, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.target import Target
 from fastkv.storage.lmdb.backup_stream import PinnedCheckpoint
 
@@ -69,6 +69,8 @@ def write_rdb(
         writer.write_library(library.value)
     shard = ShardState()
     shard.load([(RECORD_KEY, stored)] if (stored := checkpoint.system_record(RECORD_KEY)) else [])
+    if shard.slots is not None and shard.slots.is_partial:
+        writer.write_field(SHARD_FIELD, shard.slots.record.own.name.encode())
     for internal, record in checkpoint.records(b"", internal_key(PRIVATE_DB, b"")):
         if shard.slots is not None and not shard.slots.serves(split_key(internal)[1]):
             continue

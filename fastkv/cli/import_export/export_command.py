@@ -195,17 +195,20 @@ def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, target: str | N
     with exit_on_error(as_json=as_json), find_shards(endpoints, timeout_s) as shards:
         if shards and (str(file) == "-" or (file.exists() and not file.is_file())):
             raise click.UsageError("each shard has its own RDB file: pass a FILE such as dump.rdb")
-        files = {file.with_stem(f"{file.stem}-{quote(each.name, safe='')}"): endpoints_of(each) for each in shards}
-        for path, addresses in (files or {file: endpoints}).items():
-            if shards:
-                click.echo(f"writing {path}", err=True)
-            _write_rdb(path, addresses, timeout_s, target=target, as_json=as_json)
+        if not shards:
+            _write_rdb(file, endpoints, "", timeout_s, target=target, as_json=as_json)
+        for shard in shards:
+            path = file.with_stem(f"{file.stem}-{quote(shard.name, safe='')}")
+            click.echo(f"writing {path}", err=True)
+            _write_rdb(path, endpoints_of(shard), shard.name, timeout_s, target=target, as_json=as_json)
 
 
-def _write_rdb(file: Path, endpoints: str, timeout_s: float, *, target: str | None, as_json: bool) -> None:
+def _write_rdb(
+    file: Path, endpoints: str, cluster: str, timeout_s: float, *, target: str | None, as_json: bool
+) -> None:
     with (
         exit_on_error(as_json=as_json),
-        RespClient(endpoints, timeout_s) as resp,
+        RespClient(endpoints, timeout_s, cluster=cluster) as resp,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):

@@ -29,17 +29,18 @@ from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
 from fastkv.cli.import_export.follow.command import follow_redis
-from fastkv.cli.import_export.libraries import load_library
+from fastkv.cli.import_export.libraries import load_libraries
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.cli.import_export.redis_url import names_server
 from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.node_identity import require_related
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, argument_bytes, exit_on_error, print_json, progress_bar
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import AsyncClient
-from fastkv.errors import FastKVError
+from fastkv.errors import ChangeRefused, FastKVError
 
 GARBAGE_THRESHOLD = 100_000
 COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "delete", "delete_prefix", "dry_run"}
@@ -68,6 +69,8 @@ class _Selection(NamedTuple):
     is_redis: bool
     libraries: Sequence[bytes] = ()
     """The source of each function library."""
+    shard: str = ""
+    """The name of a fastkv shard, if the source has only that shard's keys."""
 
 
 @click.command(name="import")
@@ -164,6 +167,7 @@ def import_(
     if follow or cutover or detach:
         _check_follow_options("--detach" if detach else "--cutover" if cutover else "--follow", file)
         with exit_on_error(as_json=as_json):
+            _check_target(endpoints, timeout_s)
             choice = DatabaseChoice(source_db, selected_db())
             follow_redis(
                 str(file), choice, endpoints, timeout_s,
@@ -180,6 +184,13 @@ def import_(
         progress_bar("import", quiet=as_json) as report,
         RespClient(endpoints, timeout_s) as resp,
     ):
+        _check_target(endpoints, timeout_s)
+        if source.shard:
+            only = f"{file} has only the keys of shard {source.shard!r}"
+            if prefix is not None:
+                raise BadImportError(f"{only}, so deleting the other keys would lose those of the other shards")
+            outcome.notes.append(f"{only}; import the file of every shard")
+            partial = True
 
         async def run() -> None:
             async with async_client(endpoints, timeout=timeout_s) as kv, AsyncExitStack() as others:
@@ -204,9 +215,8 @@ def import_(
 
         try:
             asyncio.run(run())
-            for library in () if dry_run else source.libraries:
-                if (refused := load_library(resp, library)) is not None:
-                    outcome.refuse(refused)
+            for refused in load_libraries(endpoints, timeout_s, () if dry_run else source.libraries):
+                outcome.refuse(refused)
         except (FastKVError, KeyboardInterrupt):
             if outcome.total:
                 left = f"stopped after {outcome.total:,} of {source.total:,} entries"
@@ -225,6 +235,13 @@ def _rare_garbage_collection() -> Iterator[None]:
         yield
     finally:
         gc.set_threshold(*thresholds)
+
+
+def _check_target(endpoints: str, timeout_s: float) -> None:
+    """Raise an error if the endpoints belong to separate clusters, or only to a standby, which holds requests."""
+    found = require_related(endpoints, timeout_s)
+    if found and all(each.is_standby for each in found):
+        raise ChangeRefused(f"cluster {found[0].cluster!r} is the standby of a split: pass a shard that serves")
 
 
 def _check_follow_options(flag: str, file: Path | str) -> None:
@@ -280,10 +297,15 @@ def _read(
     with _open_seekable(file) as source:
         if kind == "auto" and is_rdb(source):
             found: list[bytes] = []
-            total = choice.count(read_rdb(source, verify=True, partial=partial, notes=notes, on_library=found.append))
+            shards = [""]
+            checked = read_rdb(
+                source, verify=True, partial=partial, notes=notes, on_library=found.append, on_shard=shards.append
+            )
+            total = choice.count(checked)
             if str(file) != "-" and (log := append_only.newer_log(file)):
                 notes.append(f"{file} may lack the latest writes, because {log} is newer. {append_only.REMEDY}")
-            yield _from_redis(total, read_rdb(source, verify=False, partial=partial), choice, found)
+            selection = _from_redis(total, read_rdb(source, verify=False, partial=partial), choice, found)
+            yield selection._replace(shard=shards[-1])
             return
         strict = replace(choice, may_be_empty=False)        # only Redis' files are known to have every database
         with open_text(source, encoding) as text:

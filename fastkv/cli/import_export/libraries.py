@@ -2,18 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import closing
+
 from fastkv.cli.import_export.records import Refused
 from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.shard_sources import each_shard
 from fastkv.cli.output import escape_bytes
 from fastkv.wire.resp import ReplyError
 
 
-def load_library(client: RespClient, source: bytes) -> Refused | None:
-    """Load a library, replacing one with the same name. Return the reason if the cluster refuses it."""
-    command = "FUNCTION", "LOAD", "REPLACE", source
-    try:
-        for slot in [shard.slots.bit_length() - 1 for shard in client.shards if shard.slots] or [0]:
-            client.run(0, lambda to: to.call(*command), writes=True, what="a function library", slot=slot)
-    except ReplyError as error:
-        return Refused(0, f"the function library {escape_bytes(source[:80].splitlines()[0])!r}: {error}")
-    return None
+def load_libraries(endpoints: str, timeout_s: float, sources: Sequence[bytes]) -> list[Refused]:
+    """Load libraries on every shard, replacing those with the same names. Return the ones that a shard refuses.
+
+    Raises ChangeRefused if a shard splits meanwhile, because the new shard may lack them.
+    """
+    if not sources:
+        return []
+    refused: dict[bytes, Refused] = {}
+    with closing(each_shard(endpoints, timeout_s, b"")) as shards:
+        for _, client in shards:
+            for source in sources:
+                try:
+                    _load(client, source)
+                except ReplyError as error:
+                    name = escape_bytes(source[:80].splitlines()[0])
+                    refused[source] = Refused(0, f"the function library {name!r}: {error}")
+    return list(refused.values())
+
+
+def _load(client: RespClient, source: bytes) -> None:
+    client.run(0, lambda to: to.call("FUNCTION", "LOAD", "REPLACE", source), writes=True, what="a function library")

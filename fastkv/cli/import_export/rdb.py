@@ -18,7 +18,7 @@ from typing import BinaryIO
 from fastkv.cli.import_export import append_only
 from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
-from fastkv.rdb import kinds
+from fastkv.rdb import SHARD_FIELD, kinds
 from fastkv.rdb.checksum import checksum
 from fastkv.rdb.cursor import Corrupt, Cursor, Truncated
 from fastkv.rdb.values import DECODERS, INVALID_DATA, PRODUCERS, UNOWNED
@@ -79,18 +79,19 @@ def is_rdb(file: BinaryIO) -> bool:
 
 def read_rdb(
     file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None, expired: bool = False,
-    on_library: Callable[[bytes], object] = lambda source: None,
+    on_library: Callable[[bytes], object] = lambda source: None, on_shard: Callable[[str], object] = lambda name: None,
 ) -> Iterator[Entry | Refused]:
     """Yield every unexpired key. Raises BadImportError if the file is truncated or corrupt.
 
     `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster, and the base of an
     append-only directory. `notes` receives a warning for each record that has no key and is not imported. `expired`
-    also yields the expired keys, as a replica needs them. `on_library` receives the source of each function library.
+    also yields the expired keys, as a replica needs them. `on_library` receives the source of each function library,
+    and `on_shard` the name of the fastkv shard that wrote the file.
     """
     cursor = Cursor(file)
     try:
         header = cursor.read(HEADER_BYTES)
-        yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library)
+        yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library, on_shard)
         if header >= FIRST_WITH_CHECKSUM:
             computed = checksum(file) if verify else 0
             if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
@@ -104,7 +105,12 @@ def read_rdb(
 
 
 def _entries(
-    cursor: Cursor, partial: bool, notes: list[str], expired: bool, on_library: Callable[[bytes], object]
+    cursor: Cursor,
+    partial: bool,
+    notes: list[str],
+    expired: bool,
+    on_library: Callable[[bytes], object],
+    on_shard: Callable[[str], object],
 ) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
@@ -112,7 +118,7 @@ def _entries(
         if kind in METADATA_RECORDS:
             METADATA_RECORDS[kind](cursor)
         elif kind in (kinds.SLOT_INFO, kinds.AUX):
-            if (error := _incompleteness(cursor, kind)) and not partial:
+            if (error := _incompleteness(cursor, kind, on_shard)) and not partial:
                 raise error
         elif kind == kinds.LIBRARY:
             on_library(cursor.string())
@@ -131,7 +137,7 @@ def _entries(
             deadline_s = None
 
 
-def _incompleteness(cursor: Cursor, kind: int) -> BadImportError | None:
+def _incompleteness(cursor: Cursor, kind: int, on_shard: Callable[[str], object]) -> BadImportError | None:
     """Read a record that describes the file. Return an error if it shows that the file has only part of the data."""
     if kind == kinds.SLOT_INFO:
         _row(_length, _length, _length)(cursor)
@@ -139,6 +145,8 @@ def _incompleteness(cursor: Cursor, kind: int) -> BadImportError | None:
         name, value = cursor.string(), cursor.string()
         if (name, value) == (b"aof-base", b"1"):
             return append_only.stale_base()
+        if name == SHARD_FIELD:     # no error, because release 0.5 imported such a file without --allow-partial
+            on_shard(value.decode(errors="replace"))
         if name != b"slot-info":    # Valkey's form of SLOT_INFO
             return None
     return incomplete("the file was saved by one shard of a Redis Cluster; import the file of every shard")

@@ -92,6 +92,8 @@ class RedisSource:
         """Raise BadImportError if SCAN on this server would return only some of the data."""
         with _redis_errors(self._url):
             info = self._info()
+        if info.get("fastkv_partial"):
+            raise incomplete(f"{self.name} has the keys of one fastkv shard only; `fastkv export` reads all shards")
         if self.is_shard():
             raise incomplete(
                 f"{self.name} is a node of a Redis Cluster and has the keys of one shard only; "

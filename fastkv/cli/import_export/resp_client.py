@@ -113,10 +113,21 @@ def _raise_errors(replies: list[Any]) -> None:
             raise Interrupted(str(reply)) if TEMPORARY.match(str(reply)) else reply
 
 
-class RespClient:
-    """Threads with one connection each, which use the command's TLS options and credentials. Connects on demand."""
+def _require_cluster(connection: Connection, name: str) -> None:
+    """Raise Interrupted if the node belongs to another cluster, which may have taken over a member's address."""
+    found = re.search(r"^fastkv_cluster:(.*)\r$", connection.call("INFO", "server").decode(), re.MULTILINE)
+    if found and found[1] != name:      # release 0.5 does not report it
+        raise Interrupted(f"this node belongs to cluster {found[1]!r}, not {name!r}")
 
-    def __init__(self, endpoints: str, timeout_s: float) -> None:
+
+class RespClient:
+    """Threads with one connection each, which use the command's TLS options and credentials. Connects on demand.
+
+    With `cluster`, requests without a slot go only to the cluster with that name.
+    """
+
+    def __init__(self, endpoints: str, timeout_s: float, *, cluster: str = "") -> None:
+        self._cluster = cluster
         self.threads = ThreadPoolExecutor(THREADS)
         self._addresses = list(parse_endpoints(endpoints))
         self._timeout_s = timeout_s
@@ -155,7 +166,7 @@ class RespClient:
             if db not in self._clients:
                 self._clients[db] = Client(
                     self._endpoints, timeout=self._timeout_s, tls=self._tls or False, credentials=self._credentials,
-                    db=db,
+                    db=db, cluster=self._cluster,
                 )  # fmt: skip
             return self._clients[db]
 
@@ -216,6 +227,8 @@ class RespClient:
                 status = self._native(0).status()
                 members = [Address.parse(node["address"]) for node in status["nodes"].values()]
                 self._shards = list(map(Shard.from_json, status.get("shards", ())))
+                if not self._shards:
+                    self._cluster = status.get("cluster", self._cluster)
             except (RequestError, NotDone):
                 members = []
             self._addresses, self._knows_members = list(dict.fromkeys(self._addresses + members)), True
@@ -233,5 +246,7 @@ class RespClient:
                 connection.call("AUTH", *auth_arguments(self._credentials))
             except ReplyError:
                 connection.call("PING")     # succeeds if the cluster needs no credentials
+        if expected := shard.name or self._cluster:
+            _require_cluster(connection, expected)
         connection.call("READWRITE")        # `server.redis_reads` may make stale reads the default
         return connection

@@ -1,4 +1,4 @@
-"""The clusters from which an export reads: the only one, or each shard."""
+"""The clusters that an export or an import visits in turn: the only one, or each shard."""
 
 from __future__ import annotations
 
@@ -27,6 +27,10 @@ def each_shard(endpoints: str, timeout_s: float, prefix: bytes) -> Generator[tup
     """Yield the clients for each cluster that may have keys with a prefix."""
     slot = slot_of_range(prefix, prefix_end(prefix))
     with find_shards(endpoints, timeout_s) as shards:
-        for each in [endpoints_of(shard) for shard in shards if slot is None or shard.owns(slot)] or [endpoints]:
-            with connect(each, timeout=timeout_s, follow_leader=not shards) as kv, RespClient(each, timeout_s) as resp:
+        chosen = {shard.name: endpoints_of(shard) for shard in shards if slot is None or shard.owns(slot)}
+        for name, each in (chosen or {"": endpoints}).items():
+            with (
+                connect(each, timeout=timeout_s, follow_leader=not shards, cluster=name) as kv,
+                RespClient(each, timeout_s, cluster=name) as resp,
+            ):
                 yield kv, resp

@@ -30,12 +30,14 @@ REJECTIONS = frozenset({"OVERLOADED", "PERMISSION_DENIED", "UNAUTHENTICATED", "N
 
 def _server(session: Session) -> Fields:
     uptime_s = int(time.monotonic() - session.clients.started_at)
-    system = os.uname()
+    system, slots = os.uname(), session.service.shards.local.slots
     return {
         "redis_version": session.service.config.server.redis_version,
         "redis_mode": session.info.server_mode,
         "fastkv_version": __version__,
         "fastkv_node": session.service.config.node_id,
+        "fastkv_cluster": session.service.config.cluster.name,
+        "fastkv_partial": int(slots is not None and slots.is_partial),
         "os": f"{system.sysname} {system.release} {system.machine}",
         "arch_bits": 64,
         "process_id": os.getpid(),

@@ -91,6 +91,7 @@ def _check_both_ends(primary: Primary, target: Target, fence: Fence | None = Non
             target.require_empty()
     target.warn_of_eviction()
     if fence is not None:
+        target.require_copy_of(primary.name, primary.identify()[1])
         fence.survey(target.state.sentinels)
 
 
@@ -101,6 +102,12 @@ def _take_over(target: Target) -> bool:
     return target.state.phase != "finished"
 
 
+def _begin(primary: Primary, target: Target) -> None:
+    """Note which Redis is followed, for the next batch to store."""
+    target.state = target.state._replace(server=primary.name, run_id=primary.identify()[0])
+    target.waits_for_cluster = True
+
+
 def _follow(primary: Primary, target: Target, follower: Follower, progress: Progress) -> _Result:
     _check_both_ends(primary, target)
     if not _take_over(target):
@@ -108,9 +115,12 @@ def _follow(primary: Primary, target: Target, follower: Follower, progress: Prog
             "following has ended, and fastkv may have newer data than Redis. To follow again, delete all keys "
             f"in fastkv, including {target.state_key_name}"
         )
-    target.waits_for_cluster = True
+    _begin(primary, target)
+    run_id = target.state.run_id
     with progress:
         follow_until_finished(follower, target, progress)
+    if not target.has_applied:      # so the cutover could not tell which Redis was being followed
+        target.require_copy_of(primary.name, {run_id})
     return _Result("following has ended: --cutover or --detach is complete")
 
 
@@ -120,8 +130,8 @@ def _cut_over(primary: Primary, fence: Fence, target: Target, follower: Follower
     if not _take_over(target):
         cutover.confirm(primary.source.timeout_s)
         return _Result("the cutover was already complete, and Redis has not changed since")
-    target.waits_for_cluster = True
     with progress, returning_on_failure(target, progress):
+        _begin(primary, target)
         paused_s = cutover.run(primary.source.timeout_s)
     step = "after the last shard's, run `fastkv shard init`" if target.state.slots else "point the clients at fastkv"
     message = f"cutover complete, {paused_s:.2f} s after pausing Redis' writers: {step}"

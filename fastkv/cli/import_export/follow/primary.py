@@ -61,6 +61,12 @@ class Primary(Server):
             raise self.refusal("PSYNC", "INFO has no replication ID")
         return Position(info["master_replid"], int(info["master_repl_offset"]))
 
+    def identify(self) -> tuple[str, set[str]]:
+        """Return the ID of the process, and all IDs that it has: also those of its current and previous stream."""
+        info = self.info()
+        ids = {info.get(name, "") for name in ("run_id", "master_replid", "master_replid2")}
+        return info.get("run_id", ""), ids - {""}
+
     @contextmanager
     def replication_socket(self) -> Iterator[socket.socket]:
         """Yield an authenticated socket, on which Redis may send a snapshot without saving it first."""

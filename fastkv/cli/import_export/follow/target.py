@@ -163,10 +163,16 @@ class State(NamedTuple):
     """The Sentinels that a cutover may have suspended."""
     slots: str = ""
     """The hash slots that a shard of a Redis Cluster had at its cutover, for `fastkv shard init`."""
+    server: str = ""
+    """The address of the Redis that is followed."""
+    run_id: str = ""
+    """That Redis' ID, which is the same at all its addresses."""
 
     def invalidated(self) -> State:
         """Return the state of a copy that a new snapshot must replace."""
-        return State(self.source_db, libraries=self.libraries, sentinels=self.sentinels)
+        return State(
+            self.source_db, libraries=self.libraries, sentinels=self.sentinels, server=self.server, run_id=self.run_id
+        )
 
 
 class Target:
@@ -185,6 +191,8 @@ class Target:
         """The name of the last batch."""
         self.state = State(choice.source)
         self.state_key_name = name_key(STATE_KEY, self._home)
+        self.has_applied = False
+        """Whether this process has applied a batch."""
         self.waits_for_cluster = False
         """Whether to retry for as long as the cluster is unavailable."""
 
@@ -249,6 +257,18 @@ class Target:
         finally:
             self._ignores_lost_keys = False
 
+    def require_copy_of(self, server: str, ids: set[str]) -> None:
+        """Raise FollowError if the copy is of another Redis, whose writers a cutover would not pause.
+
+        A Redis that has restarted keeps its address. After a failover, `ids` has that of the stream so far.
+        """
+        state = self.state
+        if state.server not in ("", server) and ids.isdisjoint([state.run_id, state.replication_id]):
+            raise FollowError(
+                f"fastkv has a copy of {state.server}, and {server} is another Redis: correct the URL or "
+                "--endpoints, or replace the copy with --follow"
+            )
+
     def require_empty(self) -> None:
         """Raise FollowError if there are keys, which loading a snapshot would delete."""
         for db, keys in self.scan():
@@ -277,7 +297,7 @@ class Target:
             raise Rejected(f"fastkv refused {what}: {error}. {remedy}") from None
         match reply:
             case [b"applied"]:
-                self.batch, self.state = batch, state
+                self.batch, self.state, self.has_applied = batch, state, True
             case [b"late"]:
                 raise NeedsSnapshot("keys have expired in fastkv since a cutover began")
             case [b"lost", db]:
