@@ -10,7 +10,7 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv.api.http.body_parser import parse_json_object
-from fastkv.api.http.elements import PREFIX
+from fastkv.api.http.elements import PREFIX, command_error
 from fastkv.api.http.kv import key_not_found
 from fastkv.api.http.params import Params, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
@@ -108,4 +108,4 @@ def script_error(key: bytes, reply: CommandReply) -> HttpError:
         return HttpError(409, "WRONG_TYPE", "the key holds another type; GET /kv/{key} shows which")
     if code == b"CONFLICT":
         return HttpError(412, "PRECONDITION_FAILED", f"{text.decode()}; nothing was done")
-    return error_from_status(reply.status or Status.INVALID_REQUEST, text)
+    return command_error(key, reply.status or Status.INVALID_REQUEST, text)

@@ -15,12 +15,14 @@ from typing import Any
 from fastkv._core.codes import Consistency, Status
 from fastkv._core.redis.collection import hashed
 from fastkv._core.redis.requests import decode_list
+from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.kv import key_not_found
 from fastkv.api.http.params import Params, excerpt, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.results import Failure
+from fastkv.shard_map import slot_of
 from fastkv.wire.resp import parse_reply
 
 PREFIX = b"/elements/"
@@ -111,7 +113,7 @@ class _PageRead:
         elif self.limit > 1 and (reply.status == Status.TRANSACTION_TOO_LARGE or len(reply.payload) > PAGE_BYTES):
             replace(self, limit=max(1, self.limit // 4)).submit(request)
         elif reply.status != Status.OK:
-            request.fail(error_from_status(reply.status, reply.payload.removeprefix(b"-ERR ").rstrip()))
+            request.fail(command_error(self.key, reply.status, reply.payload.removeprefix(b"-ERR ").rstrip()))
         else:
             try:
                 request.respond_json(200, self._page(decode_list(reply.payload)), headers=NO_STORE)
@@ -195,3 +197,10 @@ def _score(text: bytes) -> float | str:
     """Return a score for JSON, which has no infinite numbers."""
     score = float(text)
     return score if math.isfinite(score) else text.decode()
+
+
+def command_error(key: bytes, status: int, text: bytes) -> HttpError:
+    """Return the response for the error reply of a Redis command on one key."""
+    if status == Status.MOVED:      # the redirect reads the slot from the message, which Redis words differently
+        text = moved_message(slot_of(key))
+    return error_from_status(status, text)
