@@ -90,7 +90,7 @@ def _tables(identity: dict[str, Any] | None, config: Path | None, stage: Stage) 
 @tls_options
 @timeout_option
 @json_option
-@shard_scope(Scope.NO_CLUSTER)
+@shard_scope(Scope.ONE)
 def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, as_json: bool) -> None:
     """Quarantine corrupt files in DIRECTORY so that the node can recover.
 
@@ -119,6 +119,8 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
         refused = report["repair"]["refused"]
         if refused:
             fail(refused, "CANNOT_REPAIR", Exit.FAILED, as_json=as_json)
+        if report["repair"]["new_member"] and endpoints:
+            _own_endpoints(report, endpoints, timeout_s)        # report another shard before any file is moved
         if yes:
             return True
         if as_json or not sys.stdin.isatty():
@@ -140,12 +142,27 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
     sys.exit(Exit.DONE if done else Exit.USAGE)
 
 
+def _cluster_of(report: dict[str, Any]) -> str:
+    return str((report["identity"] or {}).get("cluster", ""))
+
+
+def _own_endpoints(report: dict[str, Any], endpoints: str, timeout_s: float) -> str:
+    """Return the endpoints of the directory's shard. Other shards may have healthy members with the same ID."""
+    from fastkv.cli.shard_choice import select_shard
+
+    own = _cluster_of(report)
+    choice = select_shard(endpoints, timeout_s, cluster=own, must_answer=False)
+    if own and choice.name not in ("", own):
+        raise click.UsageError(f"{report['path']} belongs to shard {own}, not {choice.name}: pass --shard {own}")
+    return choice.endpoints
+
+
 def _replace_member(report: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberStatus]:
     """Remove the node from its cluster, add it as a new member, and return the resulting members."""
     from fastkv.cli.client_factory import connect
 
     node_id = (report["identity"] or {}).get("node_id", "")
-    with connect(endpoints, timeout=timeout_s) as kv:
+    with connect(_own_endpoints(report, endpoints, timeout_s), timeout=timeout_s, cluster=_cluster_of(report)) as kv:
         members: dict[str, MemberStatus] = {member["id"]: member for member in kv.admin({"do": "members"})["members"]}
         known = members.get(node_id)
         if known is None:
@@ -216,7 +233,7 @@ def _show_repaired(report: dict[str, Any], *, added: bool) -> None:
         return
     node_id = (report["identity"] or {}).get("node_id", "NODE_ID")
     raft = next((member["raft"] for member in report["members"] if member["id"] == node_id), "") or "HOST:PORT"
-    _line("next", "replace the member, and start the node:")
+    _line("next", f"replace the member in cluster {_cluster_of(report) or 'NAME'}, and start the node:")
     _line("", f"fastkv member remove {node_id}")
     _line("", f"fastkv member add {node_id} {raft}")
 
