@@ -82,7 +82,7 @@ ROUTES: dict[bytes, Route] = {
         GET=("scan", scan.list_keys, Scope.KEY | Scope.ONE | Scope.ALL),
         DELETE=("delete_prefix", delete_range.delete_prefix, Scope.KEY | Scope.ALL),
     ),
-    b"/tree": _route(GET=("tree", tree.list_tree, Scope.KEY | Scope.ONE)),
+    b"/tree": _route(GET=("tree", tree.list_tree, Scope.ONE)),
     b"/lease": _route(
         GET=("leases", leases.leases, Scope.ALL),
         POST=("lease", leases.grant, Scope.REFUSED),
