@@ -28,6 +28,8 @@ from fastkv.codec.record import TTL_FLAG, Record, decode_record
 from fastkv.errors import BackupExists, NoSpace, RestoreRefused, StorageError
 from fastkv.kv.auth import AuthDocument
 from fastkv.offline.bbolt_writer import write_bbolt
+from fastkv.shard_map import ALL_SLOTS
+from fastkv.storage.backup_contents import read_file_contents
 from fastkv.storage.backup_file import PART_SUFFIX, verify_backup
 from fastkv.storage.backup_format import Backup, Progress, Stage, rename_no_replace, silent_stage
 from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
@@ -49,6 +51,7 @@ def convert_to_etcd(source: Path, target: Path, *, is_partial: bool, stage: Stag
     if target.exists():
         raise BackupExists(f"{target} already exists; choose another name")
     backup = verify_backup(source, stage)
+    warnings = _warn_of_other_shards(source)
     try:
         with _open_image(source) as (read, system), contextlib.closing(sqlite3.connect("")) as index:
             export = _Export(backup, read, system, index)
@@ -64,8 +67,16 @@ def convert_to_etcd(source: Path, target: Path, *, is_partial: bool, stage: Stag
         raise StorageError(f"cannot sort the keys of {source} in a temporary file: {error}; set TMPDIR") from error
     return {
         "file": str(target), "bytes": target.stat().st_size, "revision": export.revision, "keys": export.keys,
-        "leases": len(export.ttls_s), "warnings": export.find_warnings(),
+        "leases": len(export.ttls_s), "warnings": warnings + export.find_warnings(),
     }  # fmt: skip
+
+
+def _warn_of_other_shards(source: Path) -> list[str]:
+    record = read_file_contents(source).record
+    if record is None or record.own.slots == ALL_SLOTS:
+        return []
+    shard = record.own
+    return [f"the backup has only the slots {shard.slots_text} of shard {shard.name}, and no keys of other shards"]
 
 
 @contextlib.contextmanager
