@@ -236,6 +236,10 @@ paths:
         - {name: reverse, in: query, description: Descending key order, schema: {type: boolean}}
         - {name: keys_only, in: query, description: Omit values, schema: {type: boolean}}
         - {name: cursor, in: query, description: The cursor from the previous page, schema: {type: string}}
+        - name: all_shards
+          in: query
+          description: Scan all shards. The pages have no common view, and their revision is 0
+          schema: {type: boolean}
         - $ref: "#/components/parameters/Consistency"
         - $ref: "#/components/parameters/PastRevision"
       responses:
@@ -248,6 +252,7 @@ paths:
                 required: [items, count, cursor, revision]
                 properties:
                   shard: {type: string, description: The only shard whose keys are listed}
+                  partial: {const: true, description: Other shards may have keys in the range too}
                   items: {type: array, items: {$ref: "#/components/schemas/ListedItem"}}
                   count: {type: integer, minimum: 0}
                   cursor: {type: [string, "null"]}
@@ -354,6 +359,7 @@ paths:
                   next: {type: string}
                   next_base64: {$ref: "#/components/schemas/Base64"}
                   shard: {type: string, description: Present if other shards have keys too}
+                  partial: {const: true, description: Present together with shard}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "429": {$ref: "#/components/responses/Overloaded"}
@@ -1604,7 +1610,19 @@ components:
         deleted: {type: integer, minimum: 0}
         revision: {$ref: "#/components/schemas/Revision"}
         in_parts: {const: true, description: There were too many keys to delete atomically}
-        shard: {type: string, description: The only shard whose keys were deleted}
+        shards:
+          type: object
+          description: The deletion on each shard, by name. One that has failed also has error and code
+          additionalProperties:
+            type: object
+            required: [outcome, deleted, revision]
+            properties:
+              outcome: {enum: [done, not_done, partly_done, unknown]}
+              deleted: {type: integer, minimum: 0}
+              revision: {$ref: "#/components/schemas/Revision"}
+              in_parts: {const: true}
+              error: {type: string}
+              code: {type: string}
     Stored:
       allOf:
         - $ref: "#/components/schemas/Key"

@@ -52,7 +52,9 @@ from fastkv.client.watch_stream import ChangeFeed
 from fastkv.codec import FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, Moved, PreconditionFailed, Unsupported
 from fastkv.wire.client import (
+    PINNED_CLIENT_ID,
     RESERVE_CLIENT_ID,
+    ROUTING_CLIENT_ID,
     decode_write_result,
     encode_append_argument,
     encode_get,
@@ -148,7 +150,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             tls=create_client_tls(tls, cert),
             follow_leader=follow_leader,
             db=db,
-            client_id=RESERVE_CLIENT_ID if use_reserve else "",
+            client_id=RESERVE_CLIENT_ID if use_reserve else ROUTING_CLIENT_ID if follow_leader else PINNED_CLIENT_ID,
         )
         self._router = Router(parse_endpoints(endpoints), settings, exactly_once=exactly_once)
         self._cluster = self._router.seed.cluster
@@ -354,7 +356,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
 
         The keys are deleted atomically, at one revision. A range that exceeds the limits of one request is deleted in
         chunks, so other clients may see a partial result. A cluster that is still being upgraded and lacks range
-        deletes deletes each key separately.
+        deletes deletes each key separately. With shards, it covers all of them, each at a revision of its own.
 
         Args:
             prefix: The key prefix. An empty prefix deletes every key and issues a UserWarning; use `delete_all` to

@@ -182,6 +182,11 @@ class Cluster:
         return deadline if self._limiter.try_acquire() else self._limiter.wait(None if timeout_s is None else deadline)
 
     @property
+    def name(self) -> str:
+        """The expected name of the cluster; empty if any is accepted."""
+        return self._settings.cluster
+
+    @property
     def is_idle(self) -> bool:
         """Whether no request holds a slot."""
         return self._limiter.is_idle
@@ -351,6 +356,10 @@ class Cluster:
             return self.endpoints
         _, _, nodes, _ = _parse_status(await self.request(Opcode.STATUS, b"", writes=False))
         return nodes
+
+    async def shards(self, timeout_s: float | None) -> list[Shard]:
+        """Return the shards that a node knows; none in an ordinary cluster."""
+        return _parse_status(await self.request(Opcode.STATUS, b"", writes=False, timeout_s=timeout_s))[3]
 
     async def _connected(self, deadline: float) -> Connection:
         """Return the current connection, or a new one. All waiting requests share one connection attempt."""

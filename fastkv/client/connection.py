@@ -168,10 +168,12 @@ class Connection(asyncio.BufferedProtocol):
         begun, limit_s = loop.time(), settings.connect_timeout_s
         try:
             async with TimeLimit(begun + limit_s) as limit:
-                _, connection = await loop.create_connection(
+                transport, connection = await loop.create_connection(
                     lambda: cls(address, settings, on_lost, on_silent), numeric or address.host, address.port,
-                    ssl=context, server_hostname=address.host if context else None,
+                    ssl=context, server_hostname=settings.tls.server_name(address.host) if settings.tls else None,
                 )  # fmt: skip
+                if settings.tls:
+                    settings.tls.verify_server(transport.get_extra_info("ssl_object"))
                 limit_s = settings.hello_timeout_s
                 limit.reschedule(begun + limit_s)
                 await connection._handshake()

@@ -10,7 +10,16 @@ from fastkv.client.results import Item, Number
 from fastkv.client.router import Route, Router
 from fastkv.client.scan import Scan, scan_request
 from fastkv.codec import MAX_KEYS_PER_ENTRY, Consistency, FrameFlag, Kind, Opcode, Status, encode_command
-from fastkv.errors import CrossSlot, FastKVError, PartlyDone, ProtocolError, TooLarge, Unsupported
+from fastkv.errors import (
+    CrossSlot,
+    FastKVError,
+    NotDone,
+    OutcomeUnknown,
+    PartlyDone,
+    ProtocolError,
+    TooLarge,
+    Unsupported,
+)
 from fastkv.shard_map import slot_of, slot_of_range
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import decode_outcome, encode_reads
@@ -19,6 +28,7 @@ MAX_ATOMIC_READ_KEYS = 1024
 """The maximum number of keys that `get_many` reads in one transaction."""
 DELETE_CHUNK_KEYS = MAX_KEYS_PER_ENTRY // 2
 """Keys per chunk of a range that is too large: half the limit of a cluster of 0.3, since others may add keys."""
+ONE_SHARD_ONLY = "but only on one shard; to cover all, connect with follow_leader=True"
 
 RemainingTimeout = Callable[[], float | None]
 """Returns the seconds left for the call's next request, or None for the client's default timeout."""
@@ -68,19 +78,29 @@ class RangeDeletion:
         """
         router = self._router
         try:
+            await router.discover(self._remaining_s())      # a node would report less about each shard's outcome
             if router.shards and slot_of_range(first, end) is None:
                 self._spans_shards = True
             else:
                 await self._delete(router.route(first), first, end, DELETE_CHUNK_KEYS)
             if self._spans_shards and router.follows:
-                await router.on_all(self._remaining_s(), lambda each: self._delete(each, first, end, DELETE_CHUNK_KEYS))
+                await router.on_all(self._remaining_s(), lambda each: self._delete_on_shard(each, first, end))
         except FastKVError as error:
             if not self._deleted:
                 raise
             raise PartlyDone(f"{self._deleted} deleted before an error: {error}", done=self._deleted) from error
+        if self._spans_shards and not router.follows:
+            raise PartlyDone(f"{self._deleted} deleted, {ONE_SHARD_ONLY}", done=self._deleted)
         total = Number(self._deleted)
         total.revision = self._revision
         return total
+
+    async def _delete_on_shard(self, route: Route, first: bytes, end: bytes) -> None:
+        try:
+            await self._delete(route, first, end, DELETE_CHUNK_KEYS)
+        except (NotDone, OutcomeUnknown) as error:
+            outcome = "not done" if isinstance(error, NotDone) else "unknown"
+            raise type(error)(f"shard {route.cluster.name} ({outcome}): {error}") from None
 
     async def _delete(self, route: Route, first: bytes, end: bytes, chunk_keys: int) -> None:
         """Delete a range, or if that is too large for one command, its chunks, and recursively smaller ones."""

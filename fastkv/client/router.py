@@ -21,7 +21,7 @@ from fastkv.client.marshalling import error_from_reply
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
 from fastkv.codec import Consistency, Kind, Opcode, Status, encode_command
-from fastkv.errors import FastKVError, Moved, ProtocolError
+from fastkv.errors import FastKVError, Moved, OutcomeUnknown, ProtocolError
 from fastkv.shard_map import Shard, missing_slots, resolve, slot_of
 from fastkv.wire.shards import Ask, Description
 
@@ -82,6 +82,8 @@ class Router:
         self._routes: dict[str, Route] = {}
         self._search: asyncio.Task[None] | None = None
         self._is_closed = False
+        self._has_heard = False
+        """Whether any node has reported the shards, or that there are none."""
         self.seed = self._open(endpoints, settings)
 
     def _open(self, endpoints: Sequence[Address], settings: Settings) -> Route:
@@ -90,6 +92,7 @@ class Router:
         return Route(cluster, Sessions(cluster, settings.max_in_flight) if self._exactly_once else None)
 
     def _learn(self, shards: Iterable[Shard]) -> None:
+        self._has_heard = True
         merged = resolve([*shards, *self.shards])
         if self._is_closed or (len(merged) < 2 and not self.shards):    # the endpoints may be the only way to it
             return
@@ -112,6 +115,11 @@ class Router:
 
         if self.shards and not self._is_closed and (self._search is None or self._search.done()):
             self._search = asyncio.create_task(search())
+
+    async def discover(self, timeout_s: float | None) -> None:
+        """Learn whether there are shards, unless the client has done so, or does not follow them."""
+        if self.follows and not self._has_heard:
+            self._learn(await self.seed.cluster.shards(timeout_s))
 
     def route(self, key: bytes) -> Route:
         """Return the route that probably has a key."""
@@ -182,9 +190,16 @@ class Router:
 
 
 async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
-    """Wait until all calls have ended, and then return their results or raise the first error."""
+    """Wait until all calls have ended, and then return their results or raise the first error.
+
+    OutcomeUnknown comes first, because another error would promise that nothing was done.
+    """
+    outcomes = await asyncio.gather(*calls, return_exceptions=True)
+    for outcome in outcomes:
+        if isinstance(outcome, OutcomeUnknown):
+            raise outcome
     results: list[T] = []
-    for outcome in await asyncio.gather(*calls, return_exceptions=True):
+    for outcome in outcomes:
         if isinstance(outcome, BaseException):
             raise outcome
         results.append(outcome)

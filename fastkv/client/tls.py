@@ -49,6 +49,13 @@ class ClientTls:
                 log.warning("cannot reload %s, keeping the previous certificates: %s", ", ".join(self._watched), error)
         return self._context
 
+    def server_name(self, host: str) -> str:
+        """Return the name to request from a server."""
+        return host
+
+    def verify_server(self, connection: ssl.SSLObject) -> None:
+        """Raise ConnectionError if a server is not the right one. By default, the context has checked its name."""
+
     def _signature(self) -> list[tuple[int, int, int]]:
         return [(stat.st_ino, stat.st_mtime_ns, stat.st_size) for stat in map(os.stat, self._watched)]
 

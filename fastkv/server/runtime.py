@@ -50,6 +50,7 @@ from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.scheduler import Scheduler
+from fastkv.server.shard_forwarder import ShardForwarder
 from fastkv.server.shard_link import ShardLink
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
@@ -207,9 +208,10 @@ class Runtime:
             tls_problems=lambda: self.links.tls_problems,
             archive=parts.archive,
         )
+        self._forwarder = ShardForwarder(config, encryption)
         self.service = NodeService(
             config, self.node, sources, self.links, encryption, self._reclaimer.defragment,
-            connect=partial(ShardLink, config), directory=config.data_dir,
+            connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,
         )  # fmt: skip
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
@@ -300,6 +302,7 @@ class Runtime:
         self._history_transfer.stop()
         await self._reclaimer.close()
         await self.service.scans.forwarder.close()
+        await self._forwarder.close()
         self.service.authenticator.close()
         await self.http.close()
         await self.redis.close()

@@ -88,6 +88,11 @@ class EncodedService:
             flags=flags,
         )  # fmt: skip
 
+    def submit_frame(self, caller: Caller, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> None:
+        """Submit a write that a client has encoded. Deliver as `write` does."""
+        sink = self.sink_of(caller)
+        self._node.ingress.submit_frame(sink, sink.expect(deliver), opcode, body, db)
+
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key with the given `Consistency`.
 

@@ -55,6 +55,7 @@ _OK: Final = int(Status.OK)
 _KEY_NOT_FOUND: Final = int(Status.KEY_NOT_FOUND)
 _CREATED: Final = int(FrameFlag.CREATED)
 _STALE: Final = int(FrameFlag.STALE)
+_ONE_SHARD: Final = int(FrameFlag.ONE_SHARD)
 _RESULT_DROPPED: Final = int(FrameFlag.RESULT_DROPPED)
 
 
@@ -212,6 +213,7 @@ def _write_deliver(request: Write | LeaseWrite, done: Callable[[WriteResult | Fa
         if status in (_OK, _KEY_NOT_FOUND):
             result = decode_write(request, status, bool(flags & _CREATED), revision, payload)
             result.dropped = bool(flags & _RESULT_DROPPED)
+            result.is_partial = bool(flags & _ONE_SHARD)
             done(result)
         else:
             done(Failure(status, payload, revision))

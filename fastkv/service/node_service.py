@@ -24,6 +24,8 @@ from fastkv.node.cluster.admin import AdminCallback
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
 from fastkv.service.backup_reports import BackupReports
+from fastkv.service.cross_shard.access import Forwarder
+from fastkv.service.cross_shard.service import CrossShardService
 from fastkv.service.diagnostics import reports
 from fastkv.service.encoded import EncodedService
 from fastkv.service.held_messages import HeldMessages
@@ -68,6 +70,7 @@ class NodeService:
         *,
         connect: Connect,
         directory: Path | None = None,
+        forwarder: Forwarder | None = None,
     ) -> None:
         self.config, self._node, self._links = config, node, links
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
@@ -102,6 +105,7 @@ class NodeService:
         self.shards = ShardService(config, node, encoded, self.commands, self.peers.spawn, connect, self._on_relayed)
         self.backup_reports = BackupReports(directory)
         node.admin_handlers["backup_claim"] = self.backup_reports.claim
+        self.cross_shard = CrossShardService(config.limits, self.kv, self.shards, forwarder)
         self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 
     def _set_rate_limits(self) -> None:

@@ -94,6 +94,8 @@ class WriteResult:
     prev: Record | None = None
     dropped: bool = False
     """Whether this is a retry of an applied write whose `prev` is no longer available."""
+    is_partial: bool = False
+    """Whether other shards may have keys in the range of a `DeleteRange` too."""
 
 
 class Page:
@@ -102,10 +104,10 @@ class Page:
     In a transaction with `etcd_rules`, `total` is the number of keys in the whole range. Otherwise it is 0.
     """
 
-    __slots__ = ("_encoded", "count", "cursor", "revision", "total")
+    __slots__ = ("count", "cursor", "encoded", "revision", "total")
 
     def __init__(self, encoded: bytes, is_step: bool = False) -> None:
-        self._encoded = encoded
+        self.encoded = encoded
         if is_step:
             self.revision, self.count, self.total = _STEP_PAGE.unpack_from(encoded)
             self.cursor = b""
@@ -114,7 +116,7 @@ class Page:
             self.total = 0
 
     def __iter__(self) -> Iterator[tuple[bytes, Record]]:
-        encoded, at = self._encoded, PAGE.size + len(self.cursor)
+        encoded, at = self.encoded, PAGE.size + len(self.cursor)
         for _ in range(self.count):
             key_bytes, value_bytes = ROW.unpack_from(encoded, at)
             header_at = at + ROW.size

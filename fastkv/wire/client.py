@@ -34,6 +34,12 @@ URGENT_PEER_ROLE = 3
 PEER_ROLES = frozenset({PEER_ROLE, URGENT_PEER_ROLE})
 RESERVE_CLIENT_ID = "fastkv-admin"
 """The ID with which a client asks to be admitted beyond `limits.connections`."""
+ROUTING_CLIENT_ID = "fastkv-routing"
+"""The ID of a client that follows MOVED to other shards."""
+PINNED_CLIENT_ID = "fastkv-pinned"
+"""The ID of a client that stays with its endpoints."""
+IS_IDEMPOTENCY_KEY = 1 << 63
+"""Set in a command's client ID if the command carries an idempotency key instead of a session."""
 CLIENT_VERSION = 1
 """The version that a client announces: the lowest that it needs, so that servers of every release accept it."""
 

@@ -36,7 +36,7 @@ OPCODE_SCOPES: dict[Opcode, Scope] = {
     Opcode.TXN: Scope.KEY,
     Opcode.WATCH: Scope.KEY,
     Opcode.SCAN: Scope.KEY | Scope.ONE,             # by key if the range is within one hash tag
-    Opcode.DELETE_RANGE: Scope.KEY | Scope.ONE,
+    Opcode.DELETE_RANGE: Scope.KEY | Scope.ALL | Scope.ONE,     # one if HELLO has named the shard
     Opcode.LEASE: Scope.REFUSED,
     Opcode.LEASES: Scope.ALL,                       # no shard has any
     Opcode.STATUS: Scope.ONE,

@@ -49,6 +49,8 @@ class Description:
     """The IDs of the nodes that clients should avoid."""
     users: str
     """A digest of the users and roles."""
+    slots_revision: int = 0
+    """The revision at which its slots last changed. Release 0.5 does not report it."""
 
     @property
     def shards(self) -> list[Shard]:
@@ -80,6 +82,7 @@ class Description:
             None if fields.get("record") is None else ShardRecord.from_json(fields["record"]),
             field(fields, "version", int), field(fields, "hash_before", str), field(fields, "disks", list),
             field(fields, "leader", str), field(fields, "offline", list), field(fields, "users", str),
+            slots_revision=field({"slots_revision": 0} | fields, "slots_revision", int),
         )  # fmt: skip
 
 

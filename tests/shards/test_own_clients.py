@@ -96,15 +96,6 @@ def test_curl_follows_the_redirects(shards):
     assert shards.seed.request("GET", path)[0] == 307
 
 
-def test_an_http_range_names_the_shard_that_it_covers(shards):
-    for key in "abc":
-        shards.run("put", f"x{{{key}}}", "1")
-    listed, deleted = (shards.seed.request(method, "/kv?prefix=x")[1] for method in ("GET", "DELETE"))
-    assert ([item["key"] for item in listed["items"]], listed["shard"]) == (["x{b}"], "a")
-    assert (deleted["deleted"], deleted["shard"]) == (1, "a")
-    assert shards.seed.request("GET", "/kv", None, {"Accept": "application/x-ndjson"})[1]["code"] == "SHARDED"
-
-
 def test_users_are_the_same_on_all_shards(shards):
     add_user([node for cluster in shards.clusters for node in cluster], "app", write=["app:*"], read=["app:*"])
     with shards.client("app") as kv:

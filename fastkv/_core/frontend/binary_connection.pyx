@@ -193,6 +193,8 @@ cdef class BinaryConnection(BaseConnection):
             return 0
         if self.role == CLIENT and not self.kept_key.nbytes:
             self.keep_key_of(frame)
+        if frame.opcode == Opcode.DELETE_RANGE and self.ingress.table.slots is not None:
+            return self.handle_frame_in_python(frame)       # it may have to cover other shards
         if self.role == CLIENT and self.ingress.try_submit(
                 self, frame.request_id, frame.opcode, frame.code, frame.body, frame.length):
             return 0

@@ -1,7 +1,7 @@
 """The binary protocol server: connection limits, the HELLO handshake, and requests that bypass the ingress.
 
 GET, SESSION and the operations of `_core.operations` never reach this module. The compiled connection passes them
-directly to the node's ingress.
+directly to the node's ingress. The exception is DELETE_RANGE on a shard.
 """
 
 from __future__ import annotations
@@ -22,15 +22,17 @@ from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
 from fastkv.api.binary.peer_frames import BatchTracing, PeerFrames
+from fastkv.api.binary.range_deletions import RangeDeletions
 from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, bind_addresses
-from fastkv.net.certificates import common_name
+from fastkv.net.certificates import common_name, is_any_node
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
+from fastkv.service.cross_shard.identity import VOUCHED, Identity
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.storage.directory import DataDirectory
@@ -38,6 +40,7 @@ from fastkv.wire.client import (
     CLIENT_ROLE,
     PEER_ROLE,
     PEER_ROLES,
+    PINNED_CLIENT_ID,
     RESERVE_CLIENT_ID,
     URGENT_PEER_ROLE,
     Hello,
@@ -99,6 +102,9 @@ class BinaryServer:
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service.encoded, node.ingress.request_wake)
+        self._range_deletions = RangeDeletions(service)
+        self._identities: dict[BinaryConnection, Identity] = {}
+        """Of the clients for which this node acts on other shards too; see `range_deletions`."""
         frames = PeerFrames(node, service, tracing, self._drop_peer, on_fatal)
         self.peer_frame, self.peer_bytes = frames.handle, frames.received_bytes
         self.connections: set[BinaryConnection] = set()
@@ -135,6 +141,7 @@ class BinaryServer:
     async def close(self) -> None:
         """Stop listening, notify clients that their unanswered requests were not done, and close every connection."""
         self.stop_accepting()
+        self._range_deletions.close()
         for connection in list(self.connections):
             connection.send_goodbye()
         if self._server is not None:
@@ -180,6 +187,7 @@ class BinaryServer:
         self.connections.discard(connection)
         self._limit.remove(connection)
         self._disks.pop(connection, None)
+        self._identities.pop(connection, None)
         self._backups.on_disconnect(connection)
         self._watches.on_disconnect(connection)
         self._cancel_hello_timer(connection)
@@ -242,7 +250,14 @@ class BinaryServer:
 
             is_local = is_local_client(connection.get_extra_info)
             credentials = hello.credentials.decode(errors="replace")
+            if credentials.startswith(VOUCHED) and self._is_other_shard(connection):
+                credentials, certificate_name = "", credentials.removeprefix(VOUCHED)
             self._service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+
+    def _is_other_shard(self, connection: BinaryConnection) -> bool:
+        """Return whether the other side has the certificate of a node of another shard."""
+        secured, others = connection.ssl_object, self._service.shards.topology.others
+        return secured is not None and any(is_any_node(secured, shard.name) for shard in others)
 
     def _admit(self, connection: BinaryConnection) -> bool:
         """Return whether a client is within the connection limit. Refuse it otherwise."""
@@ -258,6 +273,8 @@ class BinaryServer:
             self._limit.protect(connection)
         elif not self._admit(connection):
             return
+        if not hello.cluster or hello.id == PINNED_CLIENT_ID:
+            self._identities[connection] = Identity(caller, hello.credentials if caller.name else b"")
         self._accept_hello(connection, request_id, hello, version, caller)
 
     def _restore_mismatch(self, hello: Hello) -> str:
@@ -343,6 +360,8 @@ class BinaryServer:
                 self._reply(connection, request_id, opcode, status, payload, received_us, flags & FrameFlag.ONE_SHARD)
 
             self._service.scans.scan(connection.caller, body, deliver, db)
+        elif opcode == Opcode.DELETE_RANGE:
+            self._delete_range(connection, request_id, body, db)
         elif opcode == Opcode.WATCH:
             self._watches.handle_request(connection, request_id, body, db)
         elif opcode == Opcode.LEASES:
@@ -361,6 +380,14 @@ class BinaryServer:
             self._reply(connection, request_id, opcode, Status.OK, orjson.dumps(report))
         else:
             self._reply(connection, request_id, opcode, Status.UNKNOWN_OPCODE, f"unknown opcode {opcode:#x}".encode())
+
+    def _delete_range(self, connection: BinaryConnection, request_id: int, body: bytes, db: int) -> None:
+        received_us = self._node.outbox.stats.now_us
+
+        def reply(status: int, flags: int, payload: bytes) -> None:
+            self._reply(connection, request_id, Opcode.DELETE_RANGE, status, payload, received_us, flags)
+
+        self._range_deletions.handle_request(connection.caller, self._identities.get(connection), body, db, reply)
 
     def _admin(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         received_us = self._node.outbox.stats.now_us

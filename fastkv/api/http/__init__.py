@@ -9,10 +9,11 @@ A request passes through these modules:
 * `kv`, `long_poll`, `scan` and `delete_range` handle `/kv`; `txn`, `leases`, `watch`, `tree` and `console` handle
   their routes; `members` handles membership, leadership and access changes; `cluster` handles the rest;
 * `params` parses keys, query parameters and conditions, `body_parser` bodies, and `txn_json` transactions;
+* `redirect` sends a client to another shard, and `cross_shard` executes its request there;
 * `records` converts a record to JSON, and `responses` builds headers, JSON bodies and errors.
 
-No task or future is created per request. A handler passes a callback to the node (`fastkv.service.node_service`). The
-callback writes the response directly to the connection, or buffers it until all earlier responses have been sent.
+A request on a key needs no task or future. A handler passes a callback to the node (`fastkv.service.node_service`).
+The callback writes the response directly to the connection, or buffers it until all earlier responses have been sent.
 """
 
 from fastkv.api.http.server import HttpServer

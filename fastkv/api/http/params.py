@@ -13,14 +13,13 @@ from typing import NoReturn
 
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency
 from fastkv.api.http.responses import HttpError
+from fastkv.wire.client import IS_IDEMPOTENCY_KEY
 from fastkv.wire.requests import MAX_LEASE_ID, Expiry
 
 MAX_REVISION = 2**64 - 1
 MAX_LEASE = MAX_LEASE_ID
 MAX_TTL_S = 36600 * 24 * 3600
 MAX_IDEMPOTENCY_KEY_BYTES = 256
-IS_IDEMPOTENCY_KEY = 1 << 63
-"""Set in a command's client ID if the command carries an idempotency key instead of a session."""
 
 _HEX_DIGITS = "0123456789abcdefABCDEF"
 _BYTE_OF = {f"{high}{low}".encode(): bytes([int(high + low, 16)]) for high in _HEX_DIGITS for low in _HEX_DIGITS}

@@ -32,7 +32,9 @@ def redirect(service: NodeService, request: Request, error: HttpError) -> None:
         respond(request, None)
 
 
-def coverage(service: NodeService, start: bytes, end: bytes) -> dict[str, str]:
-    """Return the field `shard` if other shards may have keys in this range too."""
+def coverage(service: NodeService, start: bytes, end: bytes) -> dict[str, object]:
+    """Return the fields `shard` and `partial` if other shards may have keys in this range too."""
     local = service.shards.local
-    return {"shard": local.name} if local.slots and local.slots.is_partial and slot_of_range(start, end) is None else {}
+    if local.slots is None or not local.slots.is_partial or slot_of_range(start, end) is not None:
+        return {}
+    return {"shard": local.name, "partial": True}

@@ -203,7 +203,11 @@ class Request:
         """Return whether the next request of the connection must wait for this one."""
         if self.is_safe != following.is_safe:       # reads bypass the log, so either could overtake the other
             return True
-        return not self.finished and (self.op == SERIAL_OP or (self.op == "txn" and len(self.body) > LARGE_TXN_BYTES))
+        if self.finished:
+            return False
+        if self.op == "txn":
+            return len(self.body) > LARGE_TXN_BYTES
+        return self.op == SERIAL_OP or self.op == "delete_prefix"       # a deletion in parts would remove later writes
 
     def apply_rate_limit(self, limiter: RateLimiter | None) -> None:
         """Count the request against a user's or an address's rate limit. Raise HttpError if the limit is exceeded."""

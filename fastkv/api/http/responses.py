@@ -9,7 +9,7 @@ from typing import Any, Final
 import orjson
 
 from fastkv._core.codes import Status
-from fastkv.errors import error_for
+from fastkv.errors import FastKVError, error_for
 from fastkv.service.results import Failure
 
 JSON: Final = b"application/json"
@@ -198,7 +198,11 @@ def error_from_status(status: int, payload: bytes, fields: dict[str, Any] | None
 
     The codes come from `fastkv.errors`, so that the HTTP API, the binary protocol and the client library agree.
     """
-    error = error_for(status, payload.decode(errors="replace"))
+    return error_from_exception(error_for(status, payload.decode(errors="replace")), fields)
+
+
+def error_from_exception(error: FastKVError, fields: dict[str, Any] | None = None) -> HttpError:
+    """Return the HTTP error with the same code and message."""
     return HttpError(
         _HTTP_STATUS.get(error.code, 500),
         error.code,

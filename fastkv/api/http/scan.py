@@ -2,26 +2,33 @@
 
 All pages of one cursor, and all lines of one stream, come from one consistent view. The client's cursor contains the
 range and all options, so it is sufficient by itself. The client may repeat the parameters, but not change them.
+
+A shard lists only its own keys. With `all_shards`, the pages cover all shards instead, and have no common view.
 """
 
 from __future__ import annotations
 
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from fastkv.api.http.cross_shard import identity_of, spawn
 from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.records import record_json
 from fastkv.api.http.redirect import coverage
 from fastkv.api.http.request import Context, Request
-from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
+from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, error_from_exception, json_body, read_error
+from fastkv.errors import FastKVError
 from fastkv.service.results import Failure, Page
 from fastkv.wire import requests
 from fastkv.wire.transaction_json import range_within
 
-LIST_PARAMS = ("prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision", "db")
+LIST_PARAMS = (
+    "prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision", "db", "all_shards",
+)  # fmt: skip
 STREAM_PAGE_ITEMS = 256
 """Items per page of a stream. Kept small so that reading a page does not block the event loop."""
 MAX_LIMIT = 2**32 - 1
@@ -29,9 +36,10 @@ MAX_LIMIT = 2**32 - 1
 _CURSOR = struct.Struct("<BBBHH")
 """Header of the client's cursor: version, consistency, flags (1 reverse, 2 keys_only), start length, end length. It is
 followed by start, end and the node's cursor. With the flag 4, which older nodes reject, a database byte precedes start.
+The flag 8 is all_shards.
 """
 _CURSOR_VERSION = 1
-_REVERSE, _KEYS_ONLY, _WITH_DB = 1, 2, 4
+_REVERSE, _KEYS_ONLY, _WITH_DB, _ALL_SHARDS = 1, 2, 4, 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +53,7 @@ class Range:
     keys_only: bool
     consistency: int
     db: int = 0
+    all_shards: bool = False
 
     def request(self, cursor: bytes, limit: int, revision: int | None = None) -> requests.Range:
         """Return the request for a page. `revision` applies to the first page; the cursor then preserves it."""
@@ -63,6 +72,7 @@ class Range:
     def encode_cursor(self, cursor: bytes) -> str:
         """Return the client's cursor, which combines this range with the node's cursor."""
         flags = self.reverse * _REVERSE | self.keys_only * _KEYS_ONLY | bool(self.db) * _WITH_DB
+        flags |= self.all_shards * _ALL_SHARDS
         head = _CURSOR.pack(_CURSOR_VERSION, self.consistency, flags, len(self.start), len(self.end))
         head += bytes([self.db]) if self.db else b""
         return urlsafe_b64encode(head + self.start + self.end + cursor).rstrip(b"=").decode()
@@ -76,7 +86,7 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
     version, consistency, flags, start_bytes, end_bytes = _CURSOR.unpack_from(data)
     start_at = _CURSOR.size + bool(flags & _WITH_DB)
     end_at, cursor_at = start_at + start_bytes, start_at + start_bytes + end_bytes
-    if version != _CURSOR_VERSION or consistency > 2 or flags > 7 or cursor_at >= len(data):
+    if version != _CURSOR_VERSION or consistency > 2 or flags > 15 or cursor_at >= len(data):
         raise ValueError("invalid cursor header")
     original = Range(
         start=data[start_at:end_at],
@@ -85,6 +95,7 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
         keys_only=bool(flags & _KEYS_ONLY),
         consistency=consistency,
         db=data[_CURSOR.size] if flags & _WITH_DB else 0,
+        all_shards=bool(flags & _ALL_SHARDS),
     )
     if original.encode_cursor(data[cursor_at:]).encode() != text:
         raise ValueError("non-canonical cursor encoding")
@@ -102,6 +113,7 @@ def parse_range(params: Params, databases: int) -> tuple[Range, bytes]:
         keys_only=params.boolean("keys_only"),
         consistency=params.consistency(),
         db=params.db(databases),
+        all_shards=params.boolean("all_shards"),
     )
     if not params.has("cursor"):
         return requested, b""
@@ -115,7 +127,7 @@ def parse_range(params: Params, databases: int) -> tuple[Range, bytes]:
     bounded = any(params.has(name) for name in ("prefix", "start", "end"))
     if bounded and (requested.start, requested.end) != (original.start, original.end):
         invalid("'prefix', 'start' and 'end' must match the cursor's first page, or be omitted")
-    for name in ("reverse", "keys_only", "consistency", "db"):
+    for name in ("reverse", "keys_only", "consistency", "db", "all_shards"):
         if params.has(name) and getattr(requested, name) != getattr(original, name):
             invalid(f"'{name}' must match the cursor's first page, or be omitted")
     return original, cursor
@@ -126,13 +138,15 @@ def list_keys(context: Context, request: Request) -> None:
     params = Params(request.query, LIST_PARAMS)
     requested, cursor = parse_range(params, context.limits.databases)
     limit, at_revision = params.integer("limit", 0, low=1, high=MAX_LIMIT), params.read_revision()
+    if requested.all_shards and at_revision is not None:
+        invalid("'revision' cannot be combined with 'all_shards', because each shard has its own revisions")
     if accepts(request, NDJSON) and request.method == b"GET":
         _Stream(context, request, requested, cursor, limit, at_revision).request_page()
         return
 
-    def page_done(request: Request, page: Page | Failure) -> None:
-        if isinstance(page, Failure):
-            request.fail(read_error(page))
+    def page_done(request: Request, page: Page | HttpError) -> None:
+        if isinstance(page, HttpError):
+            request.fail(page)
             return
         if at_revision not in (None, page.revision):
             request.fail(_revision_mismatch(page.revision))
@@ -140,11 +154,34 @@ def list_keys(context: Context, request: Request) -> None:
         items = _items(page, request, keys_only=requested.keys_only)
         next_cursor = requested.encode_cursor(page.cursor) if page.cursor else None
         body = {"items": items, "count": len(items), "cursor": next_cursor, "revision": page.revision}
-        request.respond_json(200, body | coverage(context.service, requested.start, requested.end), headers=NEGOTIATED)
+        request.respond_json(200, body | _coverage(context, requested), headers=NEGOTIATED)
 
     max_items = context.limits.scan_page_items
     scan_request = requested.request(cursor, min(limit or max_items, max_items), at_revision)
-    context.service.kv.range(request.caller, scan_request, request.callback(page_done))
+    _read_page(context, request, requested, scan_request, page_done)
+
+
+def _read_page(
+    context: Context,
+    request: Request,
+    requested: Range,
+    scan_request: requests.Range,
+    finish: Callable[[Request, Page | HttpError], None],
+) -> None:
+    def done(request: Request, result: Page | Failure | FastKVError) -> None:
+        if isinstance(result, FastKVError):
+            finish(request, error_from_exception(result))
+        else:
+            finish(request, read_error(result) if isinstance(result, Failure) else result)
+
+    if requested.all_shards:
+        spawn(context, request, context.service.cross_shard.scan(identity_of(request), scan_request), done)
+    else:
+        context.service.kv.range(request.caller, scan_request, request.callback(done))
+
+
+def _coverage(context: Context, requested: Range) -> dict[str, object]:
+    return {} if requested.all_shards else coverage(context.service, requested.start, requested.end)
 
 
 def _revision_mismatch(revision: int) -> HttpError:
@@ -181,18 +218,17 @@ class _Stream:
         max_items = min(STREAM_PAGE_ITEMS, self._context.limits.scan_page_items)
         limit = max_items if self._remaining is None else min(max_items, self._remaining)
         scan_request = self._range.request(self._cursor, limit, self._at_revision)
-        self._context.service.kv.range(self._request.caller, scan_request, self._request.callback(self._page_done))
+        _read_page(self._context, self._request, self._range, scan_request, self._page_done)
 
-    def _page_done(self, request: Request, page: Page | Failure) -> None:
-        if isinstance(page, Failure):
-            error = read_error(page)
+    def _page_done(self, request: Request, page: Page | HttpError) -> None:
+        if isinstance(page, HttpError):
             if self._started:
-                request.abort_stream(error)
+                request.abort_stream(page)
             else:
-                request.fail(error)
+                request.fail(page)
             return
-        if not self._started and coverage(self._context.service, self._range.start, self._range.end):
-            message = "a stream would lack the keys of the other shards: request pages from each, or use a {tag}"
+        if not self._started and _coverage(self._context, self._range):
+            message = "a stream would lack the keys of the other shards: add all_shards=true, or use a {tag}"
             request.fail(HttpError(501, "SHARDED", message))
             return
         if self._at_revision not in (None, page.revision):

@@ -39,7 +39,7 @@ def list_tree(context: Context, request: Request) -> None:
             rest = await search.fill(level, max(start, position))
             body["entries"] = [_entry_json(entry, request) for entry in level.entries]
         if search.is_served is not None:
-            body["shard"] = service.shards.local.name
+            body |= {"shard": service.shards.local.name, "partial": True}
         return body if rest is None else body | json_fields(next=rest)
 
     def confirmed(request: Request, failure: Failure | None) -> None:

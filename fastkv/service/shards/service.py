@@ -108,6 +108,7 @@ class ShardService:
         return Description(
             local.role, cluster, record, slots.version if slots else 0, f"{slots.hash_before if slots else 0:016x}",
             self._node.shard.disks, self._node.leader, offline, local.users,
+            slots_revision=slots.revision if slots else 0,
         )  # fmt: skip
 
     def summarize(self) -> list[dict[str, Any]]:

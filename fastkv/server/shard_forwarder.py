@@ -1,0 +1,135 @@
+"""The connections on which a node sends its clients' requests to other shards, each with one client's identity."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from dataclasses import dataclass
+
+from fastkv.client.addresses import Address
+from fastkv.client.cluster import Cluster
+from fastkv.client.retry import RetryState
+from fastkv.client.settings import Settings
+from fastkv.client.tls import ClientTls
+from fastkv.client.transport_errors import ClientClosed
+from fastkv.config import OFF, NodeConfig
+from fastkv.errors import Overloaded, Unauthenticated, Unavailable
+from fastkv.net.certificates import PEER_SERVER_NAME, is_any_node
+from fastkv.net.tls import NodeTls
+from fastkv.service.cross_shard.access import Frame
+from fastkv.service.cross_shard.identity import Identity
+from fastkv.service.shards.remote import TIMEOUT_S
+from fastkv.shard_map import Shard
+
+MAX_ROUTES = 256
+"""The pairs of an identity and a shard that have a connection."""
+IDLE_S = 30.0
+
+
+class _PeerTls(ClientTls):
+    """Connects as this node to a node of another shard, with the certificates that nodes use among themselves."""
+
+    def __init__(self, encryption: NodeTls, shard: str) -> None:
+        super().__init__(encryption.nodes.client, None)
+        self._certificates = encryption.nodes
+        self._shard = shard
+
+    def context(self) -> ssl.SSLContext:
+        return self._certificates.client
+
+    def server_name(self, host: str) -> str:
+        return PEER_SERVER_NAME
+
+    def verify_server(self, connection: ssl.SSLObject) -> None:
+        if not is_any_node(connection, self._shard):
+            raise ConnectionError(f"its certificate is not that of a node of shard {self._shard!r}")
+
+
+@dataclass(slots=True, eq=False)
+class _Route:
+    cluster: Cluster
+    requests: int = 0
+    idle_timer: asyncio.TimerHandle | None = None
+
+
+class ShardForwarder:
+    """The `Forwarder` of `service.cross_shard`. The client library decides what is retried, and what is unknown."""
+
+    def __init__(self, config: NodeConfig, encryption: NodeTls | None) -> None:
+        self._config = config
+        self._encryption = encryption
+        self._client_tls: ClientTls | None = None
+        self._routes: dict[tuple[Identity, str], _Route] = {}
+        self._closing: set[asyncio.Task[None]] = set()
+        self._is_closed = False
+
+    async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
+        """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
+        key = identity, shard.name
+        tls = None if key in self._routes else await self._tls_for(identity, shard)
+        if self._is_closed:
+            raise Unavailable("this node is shutting down")
+        route = self._routes.get(key) or self._open(identity, shard, tls)
+        route.cluster.endpoints = list(map(Address.parse, shard.addresses))
+        route.requests += 1
+        if route.idle_timer is not None:
+            route.idle_timer.cancel()
+        retry = RetryState(writes=frame.writes, idempotent=frame.is_idempotent)
+        try:
+            deadline = route.cluster.deadline(None)
+            reply = await route.cluster.request_with_retries(deadline, frame.opcode, frame.body, retry, db=frame.db)
+        except ClientClosed:
+            raise Unavailable("this node is shutting down") from None
+        finally:
+            route.requests -= 1
+            if not route.requests and not self._is_closed:
+                route.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._drop, key)
+        return reply.status, reply.flags, reply.body
+
+    async def _tls_for(self, identity: Identity, shard: Shard) -> ClientTls | None:
+        encryption, files = self._encryption, self._config.tls
+        if encryption is None:
+            if identity.needs_vouching:
+                raise Unauthenticated("without TLS, other shards cannot verify a login: use a password or a token")
+            return None
+        if identity.needs_vouching:
+            await encryption.nodes.reload_if_changed()
+            return _PeerTls(encryption, shard.name)
+        if self._client_tls is None:
+            ca = True if files.ca == OFF else files.ca
+            try:
+                self._client_tls = await asyncio.to_thread(ClientTls, ca, (files.cert, files.key))
+            except OSError as error:
+                raise Unavailable(f"this node cannot load its certificate: {error}") from None
+        return self._client_tls
+
+    def _open(self, identity: Identity, shard: Shard, tls: ClientTls | None) -> _Route:
+        if len(self._routes) >= MAX_ROUTES:
+            idle = next((key for key, route in self._routes.items() if not route.requests), None)
+            if idle is None:
+                raise Overloaded("too many users have requests to other shards in flight on this node; retry")
+            self._drop(idle)
+        settings = Settings(
+            timeout_s=self._config.limits.request_timeout_ms / 1000,
+            connect_timeout_s=TIMEOUT_S,
+            cluster=shard.name,
+            credentials=identity.forwarded_credentials,
+            tls=tls,
+        )
+        route = self._routes[identity, shard.name] = _Route(Cluster([], settings))
+        return route
+
+    def _drop(self, key: tuple[Identity, str]) -> None:
+        route = self._routes.pop(key)
+        if route.idle_timer is not None:
+            route.idle_timer.cancel()
+        task = asyncio.get_running_loop().create_task(route.cluster.close())
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)
+
+    async def close(self) -> None:
+        """Close all connections, which ends the requests in flight."""
+        self._is_closed = True
+        for key in list(self._routes):
+            self._drop(key)
+        await asyncio.gather(*self._closing)

@@ -1,0 +1,138 @@
+"""One shard as a client of this node sees it. The shard checks that client's permissions itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple, Protocol, TypeVar
+
+from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
+from fastkv._core.log.command import encode_command
+from fastkv.errors import FastKVError, ProtocolError, Unavailable, error_for
+from fastkv.service.cross_shard.identity import Identity
+from fastkv.service.key_value import KeyValueService
+from fastkv.service.results import Failure, Page, WriteResult, decode_write
+from fastkv.service.shards.local import result_of
+from fastkv.service.shards.service import ShardService
+from fastkv.shard_map import Shard
+from fastkv.wire.client import decode_write_result, encode_scan_request
+from fastkv.wire.requests import Delete, DeleteRange, Range, encode_write, scan_request
+from fastkv.wire.shards import Ask, Description
+
+T = TypeVar("T")
+
+IdempotencyKey = tuple[int, int]
+_KINDS: dict[int, int] = {Opcode.DELETE: Kind.ENTRY_DELETE, Opcode.DELETE_RANGE: Kind.ENTRY_DELETE_RANGE}
+
+
+class Frame(NamedTuple):
+    """A request of the binary protocol."""
+
+    opcode: int
+    body: bytes
+    db: int = 0
+    writes: bool = False
+    is_idempotent: bool = False
+    """Whether a write may be sent again after it got no response."""
+
+
+class Forwarder(Protocol):
+    """The connections to other shards."""
+
+    async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
+        """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
+
+
+class Access(Protocol):
+    """The requests on one shard. They raise FastKVError, which means *not done* unless it is OutcomeUnknown."""
+
+    name: str
+
+    async def describe(self) -> Description:
+        """Describe the shard after a read round."""
+
+    async def scan(self, request: Range) -> Page:
+        """Read a page of the shard's own keys."""
+
+    async def delete(
+        self, request: Delete | DeleteRange, *, if_revision: int | None = None, once: IdempotencyKey | None = None
+    ) -> WriteResult:
+        """Delete a key or a range, as `KeyValueService.write` does."""
+
+
+def _error_of(status: int, message: bytes) -> FastKVError:
+    return error_for(status, message.decode(errors="replace"))
+
+
+async def _call(begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
+    result = await result_of(begin)
+    if isinstance(result, Failure):
+        raise _error_of(result.status, result.message)
+    return result
+
+
+class LocalAccess:
+    """This node's own cluster, which need not be a shard."""
+
+    def __init__(self, kv: KeyValueService, shards: ShardService, identity: Identity) -> None:
+        self.name = shards.local.name
+        self._kv = kv
+        self._shards = shards
+        self._caller = identity.caller
+
+    async def describe(self) -> Description:
+        """See `Access`."""
+        await _call(self._kv.confirm)
+        return self._shards.describe()
+
+    async def scan(self, request: Range) -> Page:
+        """See `Access`."""
+        return await _call(partial(self._kv.range, self._caller, request))
+
+    async def delete(
+        self, request: Delete | DeleteRange, *, if_revision: int | None = None, once: IdempotencyKey | None = None
+    ) -> WriteResult:
+        """See `Access`."""
+        return await _call(partial(self._kv.write, self._caller, request, if_revision=if_revision, once=once))
+
+
+class RemoteAccess:
+    """Another shard."""
+
+    def __init__(self, forwarder: Forwarder | None, shard: Shard, identity: Identity) -> None:
+        self.name = shard.name
+        self._forwarder = forwarder
+        self._shard = shard
+        self._identity = identity
+
+    async def _request(self, frame: Frame) -> tuple[int, int, bytes]:
+        if self._forwarder is None:
+            raise Unavailable("this node cannot connect to other shards")
+        status, flags, body = await self._forwarder.request(self._identity, self._shard, frame)
+        if status not in (Status.OK, Status.KEY_NOT_FOUND):
+            raise _error_of(status, b"" if status == Status.PRECONDITION_FAILED else body)
+        return status, flags, body
+
+    async def describe(self) -> Description:
+        """See `Access`."""
+        _, _, body = await self._request(Frame(Opcode.SHARD, bytes([Ask.CURRENT_DESCRIPTION])))
+        try:
+            return Description.decode(body)
+        except ValueError as error:
+            raise ProtocolError(f"invalid description of a shard: {error}") from None
+
+    async def scan(self, request: Range) -> Page:
+        """See `Access`."""
+        frame = Frame(Opcode.SCAN, encode_scan_request(scan_request(request)), request.db or 0)
+        _, _, body = await self._request(frame)
+        return Page(body)
+
+    async def delete(
+        self, request: Delete | DeleteRange, *, if_revision: int | None = None, once: IdempotencyKey | None = None
+    ) -> WriteResult:
+        """See `Access`."""
+        opcode, key, argument, _ = encode_write(request)
+        command = encode_command(_KINDS[opcode], key, argument, compare=if_revision, session=once)
+        frame = Frame(opcode, command, request.db or 0, writes=True, is_idempotent=once is not None)
+        status, flags, body = await self._request(frame)
+        return decode_write(request, status, bool(flags & FrameFlag.CREATED), *decode_write_result(body))

@@ -1,0 +1,77 @@
+"""`CrossShardService`: the requests of the APIs that cover all shards."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+
+from fastkv._core.codes import Consistency
+from fastkv._core.frontend.denials import range_denied
+from fastkv._core.operations import KeyAccess
+from fastkv.config import Limits
+from fastkv.errors import PermissionDenied
+from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
+from fastkv.service.cross_shard.coverage import Coverage
+from fastkv.service.cross_shard.deletion import RangeDeletion
+from fastkv.service.cross_shard.identity import Identity
+from fastkv.service.cross_shard.scan import PageMerge, remaining_range
+from fastkv.service.encoded import may_read
+from fastkv.service.key_value import KeyValueService
+from fastkv.service.results import Page
+from fastkv.service.shards.service import ShardService
+from fastkv.shard_map import ALL_SLOTS, Shard, slot_of_range
+from fastkv.wire.requests import Range
+
+MAX_UNMERGED_PAGES = 16
+"""The pages that a node reads from shards concurrently, for all scans together."""
+
+
+class CrossShardService:
+    """Executes a client's request on each shard, with that client's permissions. Works in an ordinary cluster too."""
+
+    def __init__(self, limits: Limits, kv: KeyValueService, shards: ShardService, forwarder: Forwarder | None) -> None:
+        self._limits = limits
+        self._kv = kv
+        self._shards = shards
+        self._forwarder = forwarder
+        self._patience_s = limits.request_timeout_ms / 1000
+        self._unmerged_pages = asyncio.Semaphore(MAX_UNMERGED_PAGES)
+
+    def local_access(self, identity: Identity) -> Access:
+        """Return a client's access to this cluster."""
+        return LocalAccess(self._kv, self._shards, identity)
+
+    def access(self, identity: Identity, shard: Shard) -> Access:
+        """Return a client's access to any shard."""
+        if shard.name == self._shards.local.name:
+            return self.local_access(identity)
+        return RemoteAccess(self._forwarder, shard, identity)
+
+    async def delete(self, identity: Identity, deletion: RangeDeletion) -> None:
+        """Complete a deletion on all shards. Its tallies have the results and the errors."""
+        slots = _slots_of_range(deletion.keys.start, deletion.keys.end)
+        coverage = Coverage(self._shards, partial(self.access, identity), deletion, slots)
+        for name, error in (await coverage.run(self._patience_s)).items():
+            deletion.tally_of(name).error = error
+
+    async def scan(self, identity: Identity, request: Range) -> Page:
+        """Read a page of all shards. Raise FastKVError, which names the shard, unless each of them has responded."""
+        caller, db = identity.caller, request.db or 0
+        if not may_read(caller, request.start, request.end, db):
+            raise PermissionDenied(range_denied(caller, KeyAccess.READS, request.start, request.end, db=db).decode())
+        # A stale page could be from before the description that proves which slots it has.
+        request = replace(request, consistency=Consistency.LINEARIZABLE, limit_bytes=self._limits.scan_page_bytes)
+        rest = remaining_range(request)
+        slots = 0 if rest is None else _slots_of_range(rest.start, rest.end)
+        shard_count = len(self._shards.topology.others) + 1 if slots == ALL_SLOTS else 1
+        merge = PageMerge(rest or request, shard_count)
+        coverage = Coverage(self._shards, partial(self.access, identity), merge, slots, self._unmerged_pages)
+        for name, error in (await coverage.run(self._patience_s)).items():
+            raise type(error)(f"cannot read shard {name}: {error}")
+        return merge.page()
+
+
+def _slots_of_range(start: bytes, end: bytes) -> int:
+    slot = slot_of_range(start, end)
+    return ALL_SLOTS if slot is None else 1 << slot
