@@ -53,6 +53,7 @@ from fastkv.server.scheduler import Scheduler
 from fastkv.server.shard_forwarder import ShardForwarder
 from fastkv.server.shard_link import ShardLink
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
+from fastkv.server.trial_recorder import TrialRecorder
 from fastkv.service.authentication import login_example
 from fastkv.service.diagnostics import latency
 from fastkv.service.history_transfer import HistoryTransfer
@@ -241,6 +242,7 @@ class Runtime:
             self.etcd.gateway.render_metrics = EtcdMetrics(self._stats, self.etcd).render
         self._clients = Clients(self.service, self.binary, self.redis, self.http, self.etcd)
         self._clients.connect()
+        self._trial_recorder = TrialRecorder(directory.path, self.service, self.binary, self.redis, self.http)
         self.service.authenticator.on_switched.append(self._on_auth_switched)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
@@ -255,6 +257,7 @@ class Runtime:
         """Start listening, dial the peers, and start the ticker."""
         config = self.config
         self._history_transfer.start()
+        self._trial_recorder.start()
         await self._listen("the binary protocol", self.binary.start, config.server.host, config.server.raft_port)
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
         server = config.server
@@ -309,6 +312,7 @@ class Runtime:
         if self.etcd is not None:
             await self.etcd.close()
         await self.binary.close()
+        await self._trial_recorder.close()
         await self.links.close()
         self._stall_monitor.stop()
         self._scheduler.close()

@@ -40,6 +40,7 @@ from fastkv.service.scans import ScanService
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.service import ShardService
 from fastkv.service.status_reports import StatusReports, StatusSources
+from fastkv.service.trial import Trial
 from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
 from fastkv.wire.peer import encode_publish
 from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
@@ -73,6 +74,7 @@ class NodeService:
         forwarder: Forwarder | None = None,
     ) -> None:
         self.config, self._node, self._links = config, node, links
+        self.trial = Trial()
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
         self.scans = ScanService(config, node, encoded, encryption, self.request_time)
         self.kv = KeyValueService(encoded, self.scans)

@@ -5,6 +5,7 @@ LOCK            locked (flock) while a process uses the directory; contains the 
 identity.json   the owner of the data: see `identity`
 last_backup     when a backup of the cluster was last reported: see `service.backup_reports`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
+shard_trial.json  the requests that a first split would break: see `server.trial_recorder`
 wal/            the write-ahead log
 store/          the state machine's store
 history/        past changes, if they are kept on disk

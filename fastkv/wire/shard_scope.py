@@ -72,5 +72,6 @@ ADMIN_SCOPES: dict[str, Scope] = {
     "backup_saved": Scope.ONE,
     "backup_claim": Scope.ONE,
     "shard": Scope.ONE,
+    "trial": Scope.ONE,
 }
 """The scope of each action of ADMIN. A node refuses an action that is not listed."""

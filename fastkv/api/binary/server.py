@@ -23,6 +23,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
 from fastkv.api.binary.peer_frames import BatchTracing, PeerFrames
 from fastkv.api.binary.range_deletions import RangeDeletions
+from fastkv.api.binary.trial_requests import TrialRequests
 from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, bind_addresses
@@ -103,6 +104,7 @@ class BinaryServer:
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service.encoded, node.ingress.request_wake)
         self._range_deletions = RangeDeletions(service)
+        self.trial_requests = TrialRequests(service.trial)
         self._identities: dict[BinaryConnection, Identity] = {}
         """Of the clients for which this node acts on other shards too; see `range_deletions`."""
         frames = PeerFrames(node, service, tracing, self._drop_peer, on_fatal)
@@ -188,6 +190,7 @@ class BinaryServer:
         self._limit.remove(connection)
         self._disks.pop(connection, None)
         self._identities.pop(connection, None)
+        self.trial_requests.on_disconnect(connection)
         self._backups.on_disconnect(connection)
         self._watches.on_disconnect(connection)
         self._cancel_hello_timer(connection)
@@ -276,6 +279,7 @@ class BinaryServer:
         if not hello.cluster or hello.id == PINNED_CLIENT_ID:
             self._identities[connection] = Identity(caller, hello.credentials if caller.name else b"")
         self._accept_hello(connection, request_id, hello, version, caller)
+        self.trial_requests.on_hello(connection, hello.id)
 
     def _restore_mismatch(self, hello: Hello) -> str:
         """Return why a restored peer does not have the same history as this node, or "" if it does."""
@@ -348,6 +352,7 @@ class BinaryServer:
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         """Handle a client request that bypasses the ingress, which has checked `db`."""
         received_us = self._node.outbox.stats.now_us
+        self.trial_requests.on_request(connection, opcode, body)
         if opcode in REQUIRED_PERMISSIONS and not connection.caller.has_permission(REQUIRED_PERMISSIONS[opcode]):
             text = admin_denied(connection.caller, REQUIRED_PERMISSIONS[opcode])
             self._reply(connection, request_id, opcode, Status.PERMISSION_DENIED, text)

@@ -1,4 +1,4 @@
-"""What the handlers need to execute a request on other shards."""
+"""What the handlers need for a request whose keys may be on several shards."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ from typing import TypeVar
 
 from fastkv.api.http.request import Context, Request
 from fastkv.errors import FastKVError
+from fastkv.net.peer_address import format_address
 from fastkv.service.cross_shard.identity import Identity
+from fastkv.service.trial import Finding, describe_client
+from fastkv.shard_map import slot_of_range
 
 T = TypeVar("T")
 
@@ -15,6 +18,17 @@ T = TypeVar("T")
 def identity_of(request: Request) -> Identity:
     """Return the identity of an authenticated request."""
     return Identity(request.caller, request.headers.get(b"authorization", b""))
+
+
+def note_range(context: Context, request: Request, finding: Finding, start: bytes, end: bytes | None) -> None:
+    """Count a request for the report before the first split."""
+    if (trial := context.service.trial).record is None:
+        return
+    client = describe_client(format_address(request.connection.get_extra_info("peername")), request.caller.name)
+    if slot_of_range(start, end) is None:
+        trial.note_range(finding, start, end, client)
+    else:
+        trial.note(Finding.HTTP_KEY, f"{request.method.decode()} {request.path.decode()} {client}")
 
 
 def spawn(

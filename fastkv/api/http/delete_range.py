@@ -11,7 +11,7 @@ from functools import partial
 
 from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Status
 from fastkv._core.log.command import prefix_end
-from fastkv.api.http.cross_shard import identity_of, spawn
+from fastkv.api.http.cross_shard import identity_of, note_range, spawn
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
@@ -19,6 +19,7 @@ from fastkv.api.http.responses import HttpError, error_from_exception
 from fastkv.errors import FastKVError
 from fastkv.service.cross_shard.deletion import Fallback, Outcome, RangeDeletion, Tally, delete_each_key
 from fastkv.service.results import Failure, WriteResult
+from fastkv.service.trial import Finding
 from fastkv.shard_map import slot_of_range
 from fastkv.wire.requests import DeleteRange
 
@@ -36,6 +37,7 @@ def delete_prefix(context: Context, request: Request) -> None:
             invalid(f"{name.decode()} applies to a single key and is not supported with 'prefix'")
     once = idempotency_key(request.headers)
     keys = DeleteRange(prefix, prefix_end(prefix), db)
+    note_range(context, request, Finding.DELETION, keys.start, keys.end)
     if service.protocol_version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv.api.http.cross_shard import identity_of, spawn
+from fastkv.api.http.cross_shard import identity_of, note_range, spawn
 from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.records import record_json
@@ -23,6 +23,7 @@ from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, error_from_exception, json_body, read_error
 from fastkv.errors import FastKVError
 from fastkv.service.results import Failure, Page
+from fastkv.service.trial import Finding
 from fastkv.wire import requests
 from fastkv.wire.transaction_json import range_within
 
@@ -140,7 +141,12 @@ def list_keys(context: Context, request: Request) -> None:
     limit, at_revision = params.integer("limit", 0, low=1, high=MAX_LIMIT), params.read_revision()
     if requested.all_shards and at_revision is not None:
         invalid("'revision' cannot be combined with 'all_shards', because each shard has its own revisions")
-    if accepts(request, NDJSON) and request.method == b"GET":
+    is_stream = accepts(request, NDJSON) and request.method == b"GET"
+    if not cursor and not requested.all_shards:
+        finding = Finding.HTTP_STREAM if is_stream else Finding.HTTP_SCAN
+        finding = finding if at_revision is None else Finding.SCAN_AT_REVISION
+        note_range(context, request, finding, requested.start, requested.end)
+    if is_stream:
         _Stream(context, request, requested, cursor, limit, at_revision).request_page()
         return
 

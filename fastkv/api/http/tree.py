@@ -9,6 +9,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, Consistency, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.glob import literal_prefix
+from fastkv.api.http.cross_shard import note_range
 from fastkv.api.http.elements import DEFAULT_LIMIT, MAX_LIMIT, json_fields
 from fastkv.api.http.params import Params, excerpt, invalid
 from fastkv.api.http.records import expiry_fields
@@ -17,6 +18,7 @@ from fastkv.api.http.responses import NO_STORE, error_from_status, read_error
 from fastkv.errors import FastKVError
 from fastkv.service.diagnostics.key_tree import Entry, Level, range_of
 from fastkv.service.results import TYPE_NAMES, Failure, Record
+from fastkv.service.trial import Finding
 from fastkv.wire.transaction_json import range_within
 
 PARAMS = ("prefix", "numbered", "match", "type", "start", "limit", "count", "consistency", "db")
@@ -30,6 +32,7 @@ def list_tree(context: Context, request: Request) -> None:
     db, key_type = params.db(context.limits.databases), _type_param(params)
     level = Level(prefix, params.integer("limit", DEFAULT_LIMIT, low=1, high=MAX_LIMIT), is_numbered=is_numbered)
     start, end = range_within(literal_prefix(pattern), *range_of(prefix, is_numbered=is_numbered))
+    note_range(context, request, Finding.HTTP_TREE, start, end)
 
     async def read() -> dict[str, Any]:
         search, body = service.scans.search(db, end, pattern, key_type), dict[str, Any]()

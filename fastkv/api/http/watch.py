@@ -15,6 +15,7 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.state.changes.history import Cause
+from fastkv.api.http.cross_shard import note_range
 from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import MAX_REVISION, Params, excerpt, invalid
 from fastkv.api.http.records import record_json
@@ -33,6 +34,7 @@ from fastkv.api.memory_costs import watch_bytes
 from fastkv.node.requests.watches import NOTIFICATION_BYTES
 from fastkv.service.results import Event, Events, Failure
 from fastkv.service.slices import run_in_slices
+from fastkv.service.trial import Finding
 from fastkv.wire.requests import Incremental, Watch
 from fastkv.wire.transaction_json import range_within
 
@@ -65,6 +67,7 @@ def watch(context: Context, request: Request) -> None:
     if request.method == b"HEAD":
         request.respond(200, b"", content_type=event_format.content_type)
         return
+    note_range(context, request, Finding.WATCH, wanted.start, wanted.end)
     request.long_lived = stream = WatchStream(request, event_format, with_prev)
     stream.end = context.service.kv.watch(request.caller, wanted, stream.notify, stream.unread_bytes)
 

@@ -29,6 +29,11 @@ class ClientInfo:
         """What the client has declared with REPLCONF."""
 
     @property
+    def host(self) -> str:
+        """The client's address without its port."""
+        return self.peer.rpartition(":")[0]
+
+    @property
     def server_mode(self) -> str:
         """The mode that INFO and HELLO report on this connection's port."""
         return "sentinel" if self.on_sentinel_port else "cluster" if self.on_cluster_port else "standalone"

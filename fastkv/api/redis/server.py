@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -115,7 +115,9 @@ class RedisServer:
         """The next command of each running `_change_subscriptions`."""
         self.requests = self._clients.stats.sessions
         """Metrics of slow-path commands. The compiled connections count fast-path commands themselves."""
+        self.stats = self._clients.stats
         self.connections: dict[RedisConnection, Session] = {}
+        self.on_disconnect: Callable[[Session], object] = lambda session: None
 
     async def start(self, host: str, port: int) -> None:
         """Listen on a dedicated port. Raise OSError if it is in use."""
@@ -225,7 +227,9 @@ class RedisServer:
 
     def connection_lost(self, connection: RedisConnection) -> None:
         """Release the session of a closed connection."""
-        self._clients.remove_session(self.connections.pop(connection))
+        session = self.connections.pop(connection)
+        self.on_disconnect(session)
+        self._clients.remove_session(session)
         self.limit.remove(connection)
 
     def command(self, connection: RedisConnection, arguments: list[bytes], status: int) -> None:

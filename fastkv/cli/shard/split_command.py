@@ -16,6 +16,7 @@ from fastkv.cli.shard import split as steps
 from fastkv.cli.shard.backup import save
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.cli.shard.options import deploy_options, print_shards, report, wait_option
+from fastkv.cli.shard.trial import confirm_first_split, yes_option
 from fastkv.cli.snapshot import exit_on_file_error
 from fastkv.shard_map import Shard, Split, format_slots
 
@@ -59,11 +60,12 @@ async def _begin(clusters: Clusters, source: Shard, slots: str | None) -> Split:
 )  # fmt: skip
 @lag_option
 @wait_option
+@yes_option
 @cluster_options
 @shard_scope(Scope.ALL)
 def run(
     config: Path, name: str, slots: str | None, deploy: str | None, base_port: int | None, directory: Path,
-    max_lag_ms: int, wait_s: float, endpoints: str, timeout_s: float, as_json: bool,
+    max_lag_ms: int, wait_s: float, yes: bool, endpoints: str, timeout_s: float, as_json: bool,
 ) -> None:  # fmt: skip
     """Split a shard: start a standby from its backup, and move the slots once that has caught up.
 
@@ -80,6 +82,7 @@ def run(
         new, source = NewCluster(config), asyncio.run(clusters.select(endpoints, name))
         if new.name == source.cluster.name:
             raise click.UsageError(f"{config} names the source, {new.name!r}: give it another cluster.name")
+        confirm_first_split(clusters, source, confirmed=yes)
         pattern = f"{source.record.deployment if source.record else ''}-{source.disks[0]}-{{}}.fkvbackup"
         if new.name not in [shard.name for shard in source.shards]:
             begun = asyncio.run(until_done(partial(_begin, clusters, source.cluster, slots)))
@@ -98,10 +101,13 @@ def run(
 @split.command()
 @shard_option
 @slots_option
+@yes_option
 @cluster_options
 @shard_scope(Scope.ALL)
-def begin(name: str, slots: str | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
+def begin(name: str, slots: str | None, yes: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Record a split. The shard keeps its log for a standby that is restored from a later backup.
+
+    Before the first split, it reports the requests since `fastkv shard init` that will fail or change.
 
     \b
     Example:
@@ -109,7 +115,9 @@ def begin(name: str, slots: str | None, endpoints: str, timeout_s: float, as_jso
     """
     clusters = Clusters(timeout_s)
     with exit_on_error(as_json=as_json):
-        source = asyncio.run(clusters.select(endpoints, name)).cluster
+        found = asyncio.run(clusters.select(endpoints, name))
+        confirm_first_split(clusters, found, confirmed=yes)
+        source = found.cluster
         moving = format_slots(asyncio.run(_begin(clusters, source, slots)).slots)
     if as_json:
         print_json({"shard": source.name, "slots": moving})

@@ -154,6 +154,10 @@ class WatchRegistry:
     def __len__(self) -> int:
         return len(self._all)
 
+    def filters(self) -> list[WatchFilter]:
+        """Return the filter of each open watch, with internal keys."""
+        return [watch.watch_filter for watch in self._all]
+
     # -- single watches ------------------------------------------------------------------------------------------------
 
     def open(

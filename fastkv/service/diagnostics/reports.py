@@ -7,6 +7,7 @@
 | `{"do": "slowlog", "limit"}` | the slowest `entries`, and their `count` |
 | `{"do": "clients", "limit"}` | the most recently active `clients`, and their `count` |
 | `{"do": "settings"}`, `{"do": "configure", "settings"}` | the `settings` of each node |
+| `{"do": "trial"}` | `trial.merge_records` |
 
 All but the first cover every node, and name the members that have not answered in `missing`.
 """
@@ -39,11 +40,12 @@ from fastkv.service.diagnostics.live_settings import LiveSettings, parse_setting
 from fastkv.service.diagnostics.slow_log import SlowLog
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import READ_EVERYTHING, Caller
+from fastkv.service.trial import merge_records
 from fastkv.wire.peer_requests import Diagnose, PeerReply
 
 PERMISSIONS = {
     "usage": "status", "clients": "status", "settings": "status", "slowlog": "log", "hotkeys": "log",
-    "configure": "members",
+    "configure": "members", "trial": "log",
 }  # fmt: skip
 """The right that each request needs. Like the log, some reveal the keys of all users."""
 DEFAULT_ROWS = 20
@@ -67,6 +69,7 @@ class Diagnostics:
             "hotkeys-collect": hot.collect,
             "clients": self._local_clients,
             "settings": self.settings.change,
+            "trial": lambda request: {},        # until a recorder replaces it
         }
         """This node's part of each kind of `gather`."""
         peers.handlers[Diagnose] = self._answer_peer
@@ -124,6 +127,7 @@ class Diagnostics:
             "clients": self._clients,
             "settings": lambda request: self._configure({"settings": {}}),
             "configure": self._configure,
+            "trial": self._trial,
         }
         try:
             status, response = Status.OK, await handlers[request["do"]](request)
@@ -166,6 +170,11 @@ class Diagnostics:
     def _local_clients(self, request: Json) -> Json:
         clients = list(self.list_clients())
         return {"count": len(clients), "clients": heapq.nlargest(request["limit"], clients, _activity)}
+
+    async def _trial(self, request: Json) -> Json:
+        results = await self.gather("trial", {})
+        recorded = {node: result for node, result in results.items() if result}
+        return merge_records(recorded) | {"missing": self.missing(recorded)}
 
     async def _configure(self, request: Json) -> Json:
         if not isinstance(given := request.get("settings"), dict):

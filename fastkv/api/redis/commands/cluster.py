@@ -258,6 +258,8 @@ def _on_cluster_port(name: str, arity: int, handler: SessionHandler) -> Command:
     async def run(session: Session, arguments: Sequence[bytes]) -> Reply:
         if not session.info.on_cluster_port:
             raise CommandError(DISABLED)
+        if name in ("cluster|slots", "cluster|shards", "cluster|nodes"):
+            session.service.trial.note_slot_reader(session.info.host)
         return await handler(session, arguments)
 
     run.__doc__ = handler.__doc__

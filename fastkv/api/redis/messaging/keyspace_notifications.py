@@ -24,7 +24,9 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.session import Session
+from fastkv.codec import escape_bytes
 from fastkv.service.results import Events, Failure
+from fastkv.service.trial import Finding, describe_client
 from fastkv.wire.requests import Watch
 
 NOTIFICATION_PREFIX = b"__key"
@@ -76,6 +78,10 @@ class KeyspaceSubscription:
         for started in [self._start(request) for request in requests]:      # all share one read round
             if isinstance(result := await started, Failure):
                 raise error_for_status(result.status, result.message)
+        session = self._session
+        if session.service.trial.record is not None and self._cancels:
+            client = describe_client(session.info.peer, session.caller.name)
+            session.service.trial.note(Finding.REDIS_NOTIFICATIONS, f"{escape_bytes(self._name[:64])} {client}")
 
     def _start(self, request: Watch) -> asyncio.Future[Events | Failure]:
         session = self._session

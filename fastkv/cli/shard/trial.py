@@ -1,0 +1,64 @@
+"""Before the first split: reports the requests since `fastkv shard init` that the split would break or change."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from fastkv.cli.output import escape_for_terminal
+from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.errors import FastKVError
+from fastkv.shard_map import ALL_SLOTS, Shard
+from fastkv.wire.shards import ACTIVE, Description
+
+LATE_START_S = 60
+"""A record that starts this much later than another node's is reported as incomplete."""
+
+yes_option = click.option("--yes", is_flag=True, help="Before the first split, do not prompt for confirmation.")
+
+
+def confirm_first_split(clusters: Clusters, source: Description, *, confirmed: bool) -> None:
+    """Print the report, unless this is a later split or has begun. On a terminal, raise Abort if the user declines."""
+    record = source.record
+    if source.role != ACTIVE or record is None or record.split is not None or source.cluster.slots != ALL_SLOTS:
+        return
+    try:
+        lines = list(_describe(asyncio.run(_fetch(clusters, source.cluster))))
+    except FastKVError as error:
+        lines = [f"warning: cannot ask the nodes which requests a split would break: {error}"]
+    for line in lines:
+        click.echo(escape_for_terminal(line.encode()), err=True)
+    if not confirmed and sys.stdin.isatty():
+        click.confirm(f"Shards never merge. Split shard {source.cluster.name}?", abort=True, err=True)
+
+
+async def _fetch(clusters: Clusters, shard: Shard) -> dict[str, Any]:
+    async with clusters.connect(endpoints_of(shard), timeout=clusters.timeout_s, cluster=shard.name) as kv:
+        return await kv.admin({"do": "trial"})
+
+
+def _describe(report: dict[str, Any]) -> Iterator[str]:
+    findings, since = report["findings"], report["since"]
+    began = min(since.values(), default=time.time())
+    if not findings:
+        yield f"No request since {_format_time(began)} is known to fail or change after a split."
+    for fails, verb in (True, "fail"), (False, "change"):
+        if rows := [row for row in findings if row["fails"] == fails]:
+            yield f"Seen since {_format_time(began)}, and will {verb} after the split:"
+        for row in rows:
+            yield f"  {row['what']} ({row['count']:,}): {row['effect']}"
+            yield f"    example: {row['example']}"
+    for node, started in since.items():
+        if started > began + LATE_START_S:
+            yield f"warning: {node} has recorded its requests only since {_format_time(started)}"
+    if report["missing"]:
+        yield f"warning: the requests to {', '.join(report['missing'])} are unknown: down, or of an older release"
+
+
+def _format_time(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(seconds))

@@ -1,0 +1,143 @@
+"""The report before the first split."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+import subprocess
+import sys
+
+import pytest
+import redis
+
+from fastkv.chaos.ports import HOST
+from fastkv.server.trial_recorder import TRIAL_FILE
+from fastkv.service.trial import Finding
+from tests.framework.clients import TIMEOUT_S, binary_client, cli_environment, raw_client, redis_client, subscribed
+from tests.framework.cluster import eventually
+from tests.shards.deployment import HIGH, cluster_port, states
+
+pytestmark = pytest.mark.e2e
+
+ROW = re.compile(r"^  (.+) \((\d+)\): .+\n    example: (.+)$", re.MULTILINE)
+
+
+def report(deployment):
+    """Begin and cancel a split. Return the text of the report, and the count and the example of each finding."""
+    result = deployment.attempt("shard", "split", "begin")
+    assert result.exit_code == 0, result.output
+    deployment.run("shard", "split", "cancel")
+    by_text = {finding.what: finding for finding in Finding}
+    return result.stderr, {by_text[what]: (int(count), example) for what, count, example in ROW.findall(result.stderr)}
+
+
+def counts(findings):
+    return {finding: count for finding, (count, _) in findings.items()}
+
+
+def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
+    (cluster,) = deployment.start(a=3)
+    first, second, third = cluster
+    with deployment.client() as kv, deployment.redis() as client, kv.watch(prefix=HIGH):
+        revision = kv.put("user:1", "Ada")
+        client.set("user:2", "Bob")
+        assert not list(kv.scan(HIGH, revision=revision))
+        assert first.request("GET", "/kv?all_shards=true")[1]["count"] == 2
+    text, findings = report(deployment)
+    assert (findings, "No request since" in text, "warning" in text) == ({}, True, False)
+
+    for node in cluster:
+        assert node.request("GET", "/kv?prefix=user:")[0] == node.request("GET", "/kv/user:1")[0] == 200
+    second.request("GET", "/kv", None, {"Accept": "application/x-ndjson"})
+    second.request("GET", f"/kv?revision={revision}")
+    second.request("GET", "/tree")
+    second.request("DELETE", "/kv?prefix=session:")
+    with socket.create_connection((HOST, third.http_port), TIMEOUT_S) as watching:
+        watching.sendall(b"GET /watch?prefix=flags/ HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert b" 200 " in watching.recv(100)
+    with binary_client(third) as kv, kv.watch(prefix="flags/"):
+        assert len(list(kv.scan("user:"))) == len(list(kv.scan("user:", revision=revision))) + 1
+        kv.delete_prefix("session:")
+    raw_client(third).close()
+    with redis_client(third) as client, subscribed(redis_client(third), "__keyspace@*", kind="psubscribe"):
+        client.scan(), client.keys(), client.dbsize(), client.script_load("return 1"), client.publish("news", "")
+        client.flushall()
+    with socket.create_connection((HOST, cluster_port(third)), TIMEOUT_S, ("127.0.0.2", 0)) as plain:
+        plain.sendall(b"GET user:1\r\n")
+        assert plain.recv(100) == b"$-1\r\n"
+
+    expected = dict.fromkeys(Finding, 1) | {
+        Finding.WATCH: 2,
+        Finding.SCAN_AT_REVISION: 2,
+        Finding.HTTP_KEY: 3,
+        Finding.HTTP_SCAN: 3,
+        Finding.DELETION: 2,
+        Finding.REDIS_KEYSPACE: 4,
+    }
+    text, findings = report(deployment)
+    assert counts(findings) == expected
+    assert re.fullmatch(r"prefix 'flags/' from 127.0.0.1:\d+, on node-3", findings[Finding.WATCH][1])
+    assert text.index("will fail") < text.index("watches of") < text.index("will change") < text.index("HTTP requests")
+
+    third.stop()
+    cluster.leader()
+    text, findings = report(deployment)
+    assert ("the requests to node-3 are unknown" in text, Finding.WATCH in findings) == (True, False)
+    third.start()
+    cluster.wait_until_ready()
+    eventually(lambda: counts(report(deployment)[1]) == expected)
+
+
+def test_the_record_starts_with_open_clients_survives_a_kill_and_ends_with_undo(deployment):
+    (node,) = cluster = deployment.add("a")
+    cluster.start()
+    node.request("GET", "/kv/before")
+    with (
+        binary_client(node) as kv,
+        kv.watch(prefix="flags/"),
+        redis.Redis(HOST, node.raft_port, socket_timeout=TIMEOUT_S) as client,
+        subscribed(redis_client(node), "__keyevent@0__:expired"),
+    ):
+        client.dbsize()
+        deployment.run("shard", "init", node.endpoint)
+        kinds = {Finding.WATCH, Finding.PINNED_CLIENT, Finding.REDIS_CLIENT, Finding.REDIS_NOTIFICATIONS}
+        file = node.data_path / TRIAL_FILE
+        eventually(lambda: all(kind.name in file.read_text() for kind in kinds), ignoring=FileNotFoundError)
+    node.kill()
+    cluster.start()
+    assert report(deployment)[1].keys() == kinds
+
+    deployment.run("shard", "init", "--undo", node.endpoint)
+    deployment.run("shard", "init", node.endpoint)
+    assert report(deployment)[1] == {}
+
+    node.stop()
+    file.write_text("{")
+    cluster.start()
+    assert (report(deployment)[1], f"{TRIAL_FILE} is ignored" in node.log_text()) == ({}, True)
+
+
+def test_a_terminal_is_asked_before_the_first_split_only(deployment):
+    (source,), standby = deployment.start(a=1), deployment.add("d")
+
+    def on_terminal(answer, *arguments):
+        person, terminal = os.openpty()
+        os.write(person, answer)
+        command = [sys.executable, "-m", "fastkv", "shard", "split", *map(str, arguments)]
+        environment = os.environ | cli_environment(source.leader())
+        try:
+            done = subprocess.run(
+                command, stdin=terminal, env=environment, capture_output=True, text=True, timeout=120, check=False
+            )
+        finally:
+            os.close(person)
+            os.close(terminal)
+        return done.returncode, "Split shard a?" in done.stderr, states(source.leader())["a"]
+
+    assert on_terminal(b"n\n", "run", "--config", standby.config) == (1, True, "serving")
+    assert on_terminal(b"n\n", "begin", "--yes") == (0, False, "splitting")
+    deployment.run("shard", "split", "cancel")
+    assert on_terminal(b"y\n", "begin") == (0, True, "splitting")
+    deployment.wait_until_serving(source, deployment.split(source, standby))
+    assert on_terminal(b"n\n", "begin") == (0, False, "splitting")
