@@ -51,6 +51,7 @@ HELLO_LIMIT_BYTES = 64 * 1024
 """The largest frame accepted from a server before the handshake is complete."""
 HTTP_RESPONSE_MARKER = f"frame of {int.from_bytes(b'HTTP', 'little')} bytes"
 """Appears in the FrameTooLarge message if an HTTP response is parsed as a frame header."""
+REDIS_ERROR_MARKER = f"frame of {int.from_bytes(b'-ERR', 'little')} bytes"
 STALL_THRESHOLD_S = 0.1
 """If a timer fires or a request is sent this late, this process itself was stalled."""
 SLOW_LINK_BYTES_PER_S = 1 << 20
@@ -488,9 +489,11 @@ class Connection(asyncio.BufferedProtocol):
         return others
 
     def _describe_bad_frame(self, error: FrameTooLarge) -> str:
-        """Return an error message for bytes that are not a valid frame, recognising HTTP."""
+        """Return an error message for bytes that are not a valid frame, recognising HTTP and Redis."""
         if HTTP_RESPONSE_MARKER in str(error):
             return f"{self.address} speaks HTTP: use the node's binary protocol port (default 9001), not its HTTP port"
+        if REDIS_ERROR_MARKER in str(error):
+            return f"{self.address} is a port for Redis clients: use the node's binary protocol port (default 9001)"
         return f"{self.address}: {error}"
 
     def _handle_frame(self, opcode: int, flags: int, status: int, request_id: int, body: bytes) -> None:

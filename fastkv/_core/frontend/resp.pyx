@@ -132,6 +132,8 @@ cdef class RequestReader(RecvBuffer):
         cdef Py_ssize_t left = self.end - self.start
         cdef uint8_t* end = <uint8_t*>memchr(line, b"\n", left)
         cdef uint8_t* nul
+        if is_binary_hello(line, left):
+            raise RespProtocolError("this port is only for Redis clients; use the node's binary protocol port")
         if end == NULL:
             if left > MAX_LINE_BYTES:
                 raise RespProtocolError("too big inline request")
@@ -272,6 +274,11 @@ cdef bint is_http_request_line(const uint8_t* line, Py_ssize_t nbytes) noexcept 
     if nbytes < HTTP_VERSION_BYTES:
         return False
     return line[nbytes - 2] == b"." and not memcmp(line + nbytes - HTTP_VERSION_BYTES, b" HTTP/", 6)
+
+
+cdef bint is_binary_hello(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
+    """Return whether data starts with a short HELLO frame. It has no line end, so its sender would wait in vain."""
+    return nbytes >= 8 and not memcmp(data + 2, b"\0\0\x01\0\0\0", 6)
 
 
 cdef inline bint is_space(uint8_t byte) noexcept nogil:
