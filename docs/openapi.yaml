@@ -770,7 +770,14 @@ paths:
                     remove: {type: string, enum: [user, role, token]}
                     name: {$ref: "#/components/schemas/Name"}
       responses:
-        "200": {description: Done, content: {application/json: {schema: {type: object}}}}
+        "200":
+          description: Done
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  unreached: {type: array, items: {type: string}, description: The shards that lack the change}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "409": {$ref: "#/components/responses/ChangeRefused"}

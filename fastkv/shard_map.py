@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 SLOT_COUNT = 16384
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 MAX_SHARDS = 32
+RETIREMENT_MIN_VERSION = 11
 
 T = TypeVar("T")
 
@@ -72,8 +73,10 @@ def upper_half(slots: int) -> int:
     return slots & -(1 << numbers[(len(numbers) + 1) // 2]) if len(numbers) > 1 else 0
 
 
-def field(fields: object, name: str, kind: type[T]) -> T:
-    """Return a field of a JSON object. Raise ValueError if it is missing or has another type."""
+def field(fields: object, name: str, kind: type[T], default: T | None = None) -> T:
+    """Return a field of a JSON object. Raise ValueError if it has another type, or is missing and has no default."""
+    if default is not None and isinstance(fields, dict) and name not in fields:
+        return default
     if not isinstance(fields, dict) or not isinstance(value := fields.get(name), kind):
         raise ValueError(f'invalid or missing field "{name}": expected {kind.__name__}')
     return value
@@ -97,6 +100,8 @@ class Shard:
     epoch: int = 0
     nodes: tuple[Endpoints, ...] = ()
     """Clients should prefer the first."""
+    disk: str = ""
+    """One of its disk IDs, which an empty cluster of the same name lacks. Release 0.5 has recorded none."""
 
     def __repr__(self) -> str:      # Python refuses to print an integer of this size
         return f"Shard({self.to_json()})"
@@ -122,14 +127,24 @@ class Shard:
     def to_json(self) -> dict[str, Any]:
         """Return the shard as JSON values."""
         nodes = [node._asdict() for node in self.nodes]
-        return {"name": self.name, "slots": self.slots_text, "epoch": self.epoch, "nodes": nodes}
+        disk = {"disk": self.disk} if self.disk else {}
+        return {"name": self.name, "slots": self.slots_text, "epoch": self.epoch, "nodes": nodes, **disk}
 
     @classmethod
     def from_json(cls, fields: object) -> Shard:
         """Parse the result of `to_json`. Raise ValueError if it is invalid."""
         nodes = [[field(node, name, str) for name in Endpoints._fields] for node in field(fields, "nodes", list)]
-        slots = parse_slots(field(fields, "slots", str))
-        return cls(field(fields, "name", str), slots, field(fields, "epoch", int), tuple(map(Endpoints._make, nodes)))
+        return cls(
+            name=field(fields, "name", str),
+            slots=parse_slots(field(fields, "slots", str)),
+            epoch=field(fields, "epoch", int),
+            nodes=tuple(map(Endpoints._make, nodes)),
+            disk=field(fields, "disk", str, ""),
+        )
+
+    def retires(self, claim: Shard) -> bool:
+        """Return whether this entry of `ShardRecord.retired` voids a claim. A later shard may reuse the name."""
+        return claim.name == self.name and claim.epoch < self.epoch and claim.slots & self.slots != 0
 
 
 def resolve(claims: Iterable[Shard], taken: int = 0) -> list[Shard]:
@@ -153,6 +168,12 @@ def missing_slots(shards: Iterable[Shard]) -> int:
     return missing
 
 
+def newest_retired(entries: Iterable[Shard]) -> tuple[Shard, ...]:
+    """Return the entries to keep in `ShardRecord.retired`."""
+    distinct = {Shard(each.name, each.slots, each.epoch) for each in entries}
+    return tuple(sorted(distinct, key=lambda each: (each.epoch, each.name, each.slots))[-2 * MAX_SHARDS :])
+
+
 @dataclass(frozen=True)
 class Split:
     """A split in progress, in the record of its source."""
@@ -174,7 +195,7 @@ class ShardRecord:
     deployment: str
     """A random ID that all shards share."""
     first: str
-    """The name of the shard on which users and roles are changed."""
+    """The name of the shard whose users the others copy, until these have a history (`kv.auth_history`)."""
     own: Shard
     others: tuple[Shard, ...] = ()
     split: Split | None = None
@@ -182,6 +203,19 @@ class ShardRecord:
     """Whether it has yet to delete the keys of other shards."""
     lag_ms: int = 0
     """Until a new shard's sweep ends: how far its source's time lagged the wall clock."""
+    retired: tuple[Shard, ...] = ()
+    """The shards that an operator has replaced or declared destroyed, each with the epoch of its successor."""
+    former: Shard | None = None
+    """What this shard had when it learned that it is retired. It keeps those keys, but serves none."""
+    split_from: str = ""
+    """The name of the shard that it has taken its slots over from."""
+    restored_from: str = ""
+    """The name of the shard whose backup it was restored from."""
+
+    @property
+    def claim(self) -> Shard:
+        """The slots whose keys it has, and their epoch."""
+        return self.former or self.own
 
     @property
     def released(self) -> int:
@@ -192,7 +226,13 @@ class ShardRecord:
         """Return the record as JSON values."""
         split = self.split and asdict(self.split) | {"slots": format_slots(self.split.slots)}
         others = [each.to_json() for each in self.others]
-        return vars(self) | {"own": self.own.to_json(), "others": others, "split": split}
+        return vars(self) | {
+            "own": self.own.to_json(),
+            "others": others,
+            "split": split,
+            "retired": [each.to_json() for each in self.retired],
+            "former": self.former and self.former.to_json(),
+        }
 
     @classmethod
     def from_json(cls, fields: Any) -> ShardRecord:
@@ -202,10 +242,18 @@ class ShardRecord:
             slots = parse_slots(field(split, "slots", str))
             split = Split(slots, field(split, "index", int), field(split, "standby", str))
         return cls(
-            field(fields, "deployment", str), field(fields, "first", str), own,
-            tuple(map(Shard.from_json, field(fields, "others", list))), split, field(fields, "sweeping", bool),
-            field(fields, "lag_ms", int),
-        )  # fmt: skip
+            deployment=field(fields, "deployment", str),
+            first=field(fields, "first", str),
+            own=own,
+            others=tuple(map(Shard.from_json, field(fields, "others", list))),
+            split=split,
+            sweeping=field(fields, "sweeping", bool),
+            lag_ms=field(fields, "lag_ms", int),
+            retired=tuple(map(Shard.from_json, field(fields, "retired", list, []))),
+            former=None if fields.get("former") is None else Shard.from_json(fields["former"]),
+            split_from=field(fields, "split_from", str, ""),
+            restored_from=field(fields, "restored_from", str, ""),
+        )
 
     def encode(self) -> bytes:
         """Encode the record for the log."""

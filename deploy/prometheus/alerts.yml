@@ -349,6 +349,18 @@ groups:
             What to do: run fastkv shard status, which names the cause.
           runbook: "docs/failures.md#fastkvshardunreachable"
 
+      - alert: FastkvShardConflict
+        expr: fastkv_shard_conflicts > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} knows two shards with the same slots"
+          description: >-
+            Two shards serve the same slots, so their data diverges, or a shard that was replaced runs again.
+            What to do: run fastkv shard status, which has the commands that keep the keys of one.
+          runbook: "docs/failures.md#fastkvshardconflict"
+
       - alert: FastkvShardUsersOutdated
         expr: fastkv_shard_users_outdated > 0
         for: 2m
@@ -357,7 +369,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has outdated users and roles"
           description: >-
-            This shard has not copied a change from the first shard, so a revoked password may still work.
+            This shard and another have different users, so a revoked password may still work.
             What to do: run fastkv shard status, and check that shards.user has the permission backup.
           runbook: "docs/failures.md#fastkvshardusersoutdated"
 

@@ -14,7 +14,7 @@ from click.core import ParameterSource
 from fastkv.cli.client_factory import connect
 from fastkv.cli.import_export.expiry import LATEST_S
 from fastkv.cli.options import Duration, cluster_options
-from fastkv.cli.output import exit_on_error, print_json, print_table
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
 
 SECRET_BYTES = 32
@@ -86,7 +86,8 @@ def set_user(
 def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Remove a user and their tokens.
 
-    The user's open connections lose all permissions.
+    The user's open connections lose all permissions. With shards, any of them accepts the change, and the command
+    fails if it has not reached all.
 
     \b
     Example:
@@ -232,12 +233,13 @@ def create(
     sha256 = hashlib.sha256(secret.encode()).hexdigest()
     request = {"set": "token", "name": name, "user": user_name, "sha256": sha256, "ends_ms": expires_ms, "note": note}
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
-        kv.admin({"do": "rules", **request})
-    credential = f"{name}.{secret}"
+        response = kv.admin({"do": "rules", **request})
+    created = {"token": f"{name}.{secret}", "ends_ms": expires_ms or None}
+    if not as_json:
+        click.echo(created["token"])
+    _require_all_shards(response, as_json, **created)
     if as_json:
-        print_json({"token": credential, "ends_ms": expires_ms or None})
-    else:
-        click.echo(credential)
+        print_json(created)
 
 
 @token.command(name="remove")
@@ -282,11 +284,22 @@ def _password(name: str) -> str:
 
 def _change_rules(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, **options: Any) -> None:
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, **options) as kv:
-        kv.admin({"do": "rules", **request})
+        response = kv.admin({"do": "rules", **request})
+    _require_all_shards(response, as_json)
     if as_json:
         print_json({"done": True})
     else:
         click.echo(f"{request.get('set') or request['remove']} {request['name']}: done")
+
+
+def _require_all_shards(response: dict[str, Any], as_json: bool, **result: Any) -> None:
+    """Exit with an error if a shard lacks a change that is done."""
+    if unreached := response.get("unreached"):
+        message = (
+            f"the change is done, but has not reached these shards: {', '.join(unreached)}. They keep the old access "
+            "until they reach another shard; see `fastkv shard status`"
+        )
+        fail(message, "FAILED", Exit.FAILED, as_json=as_json, unreached=unreached, **result)
 
 
 def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float, as_json: bool) -> None:

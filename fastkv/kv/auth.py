@@ -226,8 +226,9 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     if _has_administrator(document) and not _has_administrator(after):
         raise AuthChangeRefusedError(f"at least one user must keep the {ADMIN} role")
     for user_name, user in after.users.items():
-        if (kind == "user" and user_name == name) or (kind == "role" and name in user.roles):
-            _check_ranges(user_name, after.effective_role(user_name))
+        is_affected = (kind == "user" and user_name == name) or (kind == "role" and name in user.roles)
+        if is_affected and (excess := exceeds_range_limits(after.effective_role(user_name))):
+            raise AuthChangeRefusedError(f"the roles of user {user_name} exceed the key range limits: {excess}")
     return after
 
 
@@ -250,12 +251,13 @@ def _switch_authentication(document: AuthDocument, is_required: object) -> AuthD
     return replace(document, is_required=is_required)
 
 
-def _check_ranges(user_name: str, role: Role) -> None:
-    """Refuse ranges that exceed the front end's ACL limits: once they are in the log, every node must load them."""
+def exceeds_range_limits(role: Role) -> str:
+    """Return how a role exceeds the front end's ACL limits, if it does. Every node must load what is in the log."""
     try:
         Grants().replace(role.reads, role.writes)
     except ValueError as error:
-        raise AuthChangeRefusedError(f"the roles of user {user_name} exceed the key range limits: {error}") from None
+        return str(error)
+    return ""
 
 
 def _build_user(document: AuthDocument, name: str, request: Mapping[str, Any]) -> User:

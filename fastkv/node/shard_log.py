@@ -60,6 +60,11 @@ class ShardLog:
         return self._raft.role == LEADER and self._machine.applied_term == self._raft.term
 
     @property
+    def membership(self) -> bytes:
+        """The applied membership, encoded."""
+        return self._machine.membership
+
+    @property
     def disks(self) -> list[str]:
         """The disk IDs of the members, and then those of former members. They tell two standbys apart."""
         applied = Membership.decode(self._machine.membership)

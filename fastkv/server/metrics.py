@@ -276,7 +276,8 @@ def _shards(stats: ShardStats) -> Iterator[Metric]:
     yield _gauge("shards_unreachable", "Other shards that this node cannot reach.", stats.unreachable)
     yield _gauge("shard_splitting", "1 from the beginning of a split to the end of its sweep.", stats.splitting)
     yield _gauge("shard_split_stalled", "1 while moved slots wait, or a replay or sweep fails.", stats.stalled)
-    yield _gauge("shard_users_outdated", "1 if the first shard has other users or roles.", stats.has_outdated_users)
+    yield _gauge("shard_users_outdated", "1 if another shard has other users or roles.", stats.has_outdated_users)
+    yield _gauge("shard_conflicts", "Pairs of shards that claim one slot; 1 on a retired shard.", stats.conflicts)
     yield _counter("shard_messages_lost", "Messages that may not have reached another shard.", stats.lost_messages)
 
 

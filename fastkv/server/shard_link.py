@@ -14,7 +14,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.tls import ClientTls, encode_credentials
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.config import OFF, NodeConfig
-from fastkv.errors import FastKVError, Unavailable, error_for
+from fastkv.errors import FastKVError, Unauthenticated, Unavailable, error_for
 from fastkv.net.happy_eyeballs import AllFailed
 from fastkv.service.authentication import read_first_line
 from fastkv.service.shards.remote import TIMEOUT_S
@@ -66,7 +66,9 @@ class ShardLink:
             return await Dialer(await asyncio.to_thread(self._read_settings)).first(list(map(Address.parse, ordered)))
         except AllFailed as failed:
             causes = zip(ordered, failed.errors, strict=True)
-            raise Unavailable("; ".join(f"{address}: {error}" for address, error in causes)) from None
+            is_refused = any(isinstance(error, Unauthenticated) for error in failed.errors)
+            text = "; ".join(f"{address}: {error}" for address, error in causes)
+            raise (Unauthenticated if is_refused else Unavailable)(text) from None
         except (OSError, ValueError) as error:
             raise FastKVError(f"invalid address, shards.password_file or certificate: {error}") from None
 

@@ -15,6 +15,7 @@ class ShardStats(NamedTuple):
     splitting: bool = False
     stalled: bool = False
     has_outdated_users: bool = False
+    conflicts: int = 0
     lost_messages: int = 0
 
 
@@ -27,6 +28,7 @@ def collect(shards: ShardService) -> ShardStats:
         unreachable=sum(bool(each.problem) for each in shards.topology.remotes.values()),
         splitting=slots.record.split is not None or slots.record.sweeping,
         stalled=slots.is_released or bool(shards.duties.problem),
-        has_outdated_users=shards.duties.has_outdated_users,
+        has_outdated_users=bool(shards.users.differing),
+        conflicts=len(shards.conflicts.current) + (slots.record.former is not None),
         lost_messages=shards.topology.lost_messages,
     )

@@ -216,7 +216,7 @@ class NodeService:
             elif action == "rules" and request.get("required") and (obstacle := self._obstacle_to_auth()):
                 deliver(Status.CHANGE_REFUSED, {"error": obstacle})
             elif action == "rules":
-                self.authenticator.admin(caller, request, deliver)
+                self.shards.change_users(request, partial(self.authenticator.admin, caller), deliver)
             elif action == "access":
                 deliver(Status.OK, self.authenticator.access.describe())
             elif action == "quotas":

@@ -76,6 +76,11 @@ class Backup:
     """The format of the file."""
 
     @property
+    def identity(self) -> str:
+        """Text that is equal for two backups only if they hold the same state."""
+        return f"cluster {self.cluster!r} at entry {self.index} of term {self.term}, state hash {self.state_hash}"
+
+    @property
     def file_bytes(self) -> int:
         """The size of the file, including the trailer."""
         return self.image_bytes + TRAILER_BYTES

@@ -1,7 +1,8 @@
 """Records the source of a restored data directory in `restored_from.json`.
 
 A restored cluster has new members and skips log indexes, so its state does not show how much of the old cluster's log
-it contains. A node needs to know that before it replaces the old cluster's tables in PostgreSQL.
+it contains. A node needs to know that before it replaces the old cluster's tables in PostgreSQL. The shard commands
+ask each node which backup it holds.
 """
 
 from __future__ import annotations
@@ -30,6 +31,10 @@ class RestoreOrigin:
     term: int
     disks: list[int]
     from_postgres: bool
+    backup: str = ""
+    """The `Backup.identity` of the source, if that is a backup."""
+    revision: int = 0
+    """The new cluster's revision before its first write."""
 
     def contains(self, disk: int, meta: StoreMeta) -> bool:
         """Return whether the restore included everything in the state `meta` of the data directory `disk`."""

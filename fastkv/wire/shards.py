@@ -7,15 +7,17 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from fastkv.shard_map import Shard, ShardRecord, field
+from fastkv.shard_map import Shard, ShardRecord, Split, field
 
 UNSHARDED, ACTIVE, STANDBY, RESTORED = "unsharded", "active", "standby", "restored"
 """The roles of a cluster."""
 START_AGAIN = "run `fastkv shard split cancel`, delete the standby's data, and split again"
 UNUSED = "its source has cancelled the split, or has chosen another standby; stop its nodes and delete their data"
 """How the problems of a standby end if waiting does not help."""
+CONCURRENT_CHANGE = "has changed concurrently; nothing was done, so retry"
+"""How a refusal ends if the record is no longer the one that the change was made for."""
 
 _ENTRIES = struct.Struct("<QQQQI")
 _MESSAGE = struct.Struct("<II")
@@ -25,11 +27,13 @@ class Ask(IntEnum):
     """What a SHARD request asks for."""
 
     DESCRIPTION = 1
+    """Another shard appends its own claim; see `encode_claim`."""
     CURRENT_DESCRIPTION = 2
     """The same after a read round."""
     USERS = 3
     ENTRIES = 4
     PUBLISH = 5
+    NODE = 6
 
 
 @dataclass(frozen=True)
@@ -51,6 +55,12 @@ class Description:
     """A digest of the users and roles."""
     slots_revision: int = 0
     """The revision at which its slots last changed. Release 0.5 does not report it."""
+    requires_auth: bool | None = None
+    """None if the node is too old to say."""
+    responding: tuple[str, ...] = ()
+    """The names of the other shards that have answered the node's last poll."""
+    conflicting: tuple[Shard, ...] = ()
+    """The clusters that the node knows to claim a slot of another."""
 
     @property
     def shards(self) -> list[Shard]:
@@ -60,30 +70,101 @@ class Description:
         return [self.record.own if self.role == STANDBY else self.cluster, *self.record.others]
 
     @property
+    def split(self) -> Split | None:
+        """The split that a running shard is the source of."""
+        return self.record.split if self.record is not None and self.role == ACTIVE else None
+
+    @property
     def state(self) -> str:
         """The role or, for an active shard, the stage of its split."""
         if self.role != ACTIVE or self.record is None:
             return self.role
+        if self.record.former is not None:
+            return "retired"
         if self.record.split is not None:
             return "released" if self.record.released else "splitting"
         return "sweeping" if self.record.sweeping else "serving" if self.cluster.slots else "cancelled"
 
     def encode(self) -> bytes:
         """Return the body of the response."""
-        record = self.record and self.record.to_json()
-        return json.dumps(vars(self) | {"cluster": self.cluster.to_json(), "record": record}).encode()
+        nested = {
+            "cluster": self.cluster.to_json(),
+            "record": self.record and self.record.to_json(),
+            "conflicting": [each.to_json() for each in self.conflicting],
+        }
+        return json.dumps(vars(self) | nested).encode()
 
     @classmethod
     def decode(cls, body: bytes) -> Description:
         """Decode a response. Raise ValueError if it is invalid."""
         fields = json.loads(body)
         return cls(
-            field(fields, "role", str), Shard.from_json(fields.get("cluster")),
-            None if fields.get("record") is None else ShardRecord.from_json(fields["record"]),
-            field(fields, "version", int), field(fields, "hash_before", str), field(fields, "disks", list),
-            field(fields, "leader", str), field(fields, "offline", list), field(fields, "users", str),
-            slots_revision=field({"slots_revision": 0} | fields, "slots_revision", int),
-        )  # fmt: skip
+            role=field(fields, "role", str),
+            cluster=Shard.from_json(fields.get("cluster")),
+            record=None if fields.get("record") is None else ShardRecord.from_json(fields["record"]),
+            version=field(fields, "version", int),
+            hash_before=field(fields, "hash_before", str),
+            disks=field(fields, "disks", list),
+            leader=field(fields, "leader", str),
+            offline=field(fields, "offline", list),
+            users=field(fields, "users", str),
+            slots_revision=field(fields, "slots_revision", int, 0),
+            requires_auth=fields.get("requires_auth"),
+            responding=tuple(field(fields, "responding", list, [])),
+            conflicting=tuple(map(Shard.from_json, field(fields, "conflicting", list, []))),
+        )
+
+
+@dataclass(frozen=True)
+class NodeReport:
+    """What one node proves about itself before its cluster gets slots."""
+
+    cluster: str
+    node_id: str
+    members: list[str]
+    backup: str
+    """The `Backup.identity` that its data directory was restored from; empty if none."""
+    has_changed: bool
+    """Whether any key has changed since that restore."""
+    settings: dict[str, Any]
+    """The values that shards have in common, by name."""
+    problems: list[str]
+    """Why it cannot serve slots until the operator acts."""
+    pending: list[str]
+    """Why it cannot serve slots yet."""
+    login_problem: str
+    """Why the shard that the request names refuses `shards.user`."""
+
+    def encode(self) -> bytes:
+        """Return the body of the response."""
+        return json.dumps(vars(self)).encode()
+
+    @classmethod
+    def decode(cls, body: bytes) -> NodeReport:
+        """Decode a response. Raise ValueError if it is invalid."""
+        fields = json.loads(body)
+        return cls(
+            cluster=field(fields, "cluster", str),
+            node_id=field(fields, "node_id", str),
+            members=field(fields, "members", list),
+            backup=field(fields, "backup", str),
+            has_changed=field(fields, "has_changed", bool),
+            settings=field(fields, "settings", dict),
+            problems=field(fields, "problems", list),
+            pending=field(fields, "pending", list),
+            login_problem=field(fields, "login_problem", str),
+        )
+
+
+def encode_claim(deployment: str, shard: Shard) -> bytes:
+    """Encode the slots that a shard serves, for a request that names a shard."""
+    return json.dumps({"deployment": deployment, "shard": shard.to_json()}).encode()
+
+
+def decode_claim(body: bytes) -> tuple[str, Shard]:
+    """Return the deployment and the shard. Raise ValueError if they are invalid."""
+    fields = json.loads(body)
+    return field(fields, "deployment", str), Shard.from_json(field(fields, "shard", dict))
 
 
 class Entries(NamedTuple):

@@ -299,6 +299,10 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires("4m", {on("fastkv_shards_unreachable", "n1"): "1+0x9"}, {HEAD: "n1 cannot reach another shard"}),
         Quiet("4m", {on("fastkv_shards_unreachable", "n1"): "0 0 0 0 1 0"}),
     ],
+    "FastkvShardConflict": [
+        Fires("4m", {on("fastkv_shard_conflicts", "n1"): "1+0x9"}, {HEAD: "n1 knows two shards with the same slots"}),
+        Quiet("4m", {on("fastkv_shard_conflicts", "n1"): "0 0 0 0 1 0"}),
+    ],
     "FastkvShardUsersOutdated": [
         Fires("4m", {on("fastkv_shard_users_outdated", "n1"): "1+0x9"}, {HEAD: "n1 has outdated users and roles"}),
         Quiet("4m", {on("fastkv_shard_users_outdated", "n1"): "0 0 0 0 1 0"}),

@@ -388,6 +388,7 @@ PEER_MESSAGES = {
     "shard description": Decoder(shards.Description.decode, [
         shards.Description("", SHARD, ShardRecord("d", "a", SHARD, (), Split(1, 9)), 1, "", [], "", [], "").encode()
     ]),
+    "shard claim": Decoder(shards.decode_claim, [shards.encode_claim("d", SHARD)]),
     "append": Decoder(
         lambda data: peer.decode_append("node-1", "node-2", data), [body_of(peer.encode_message(APPEND))]
     ),

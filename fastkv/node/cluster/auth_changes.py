@@ -8,14 +8,17 @@ from typing import Any
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.state.shards.slots import Slots
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
+from fastkv.kv.auth_history import HISTORY_MIN_VERSION, Stamp, has_history, record_change
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
+MAX_TIME_MS = 1 << 53
 CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
-NOT_FIRST_SHARD = "users and roles are changed on shard {!r}, from which the others copy them; nothing was done"
+NOT_FIRST_SHARD = "this cluster cannot change the users and roles of all shards: use shard {!r}; nothing was done"
 AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
 DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
 
@@ -49,6 +52,8 @@ class AuthChanges:
         self._timeout_ticks = timeout_ticks
         self._waiting: list[_PendingChange] = []
         self._deferred: list[_DeferredChange] = []
+        self._writer = ""
+        """Identifies this process in the history of shards. It is random, so that a restore never repeats it."""
 
     @property
     def busy(self) -> bool:
@@ -62,9 +67,7 @@ class AuthChanges:
             self._deferred.append(_DeferredChange(request, rules.version, deliver))
             return
         slots = self._machine.table.slots
-        if slots is not None and not slots.is_restored and (
-            slots.is_standby or slots.record.first != slots.record.own.name
-        ):
+        if slots is not None and not self._may_change(slots):
             deliver(Status.MOVED, {"error": NOT_FIRST_SHARD.format(slots.record.first)})
             return
         if not self._guard.is_settled or request.get("if_version", rules.version) != rules.version:
@@ -83,6 +86,8 @@ class AuthChanges:
             text = DATABASES_UNSUPPORTED if changed.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
             deliver(Status.UNSUPPORTED, {"error": text})
             return
+        if slots is not None and self._keeps_history(slots):
+            document = record_change(rules.document, document, slots.record.deployment, self._stamp(request))
         builder = BatchBuilder()
         builder.append(Kind.ENTRY_RULES, rules.version.to_bytes(8, "little") + document)
         try:
@@ -94,6 +99,30 @@ class AuthChanges:
         else:
             self._guard.proposed(index)
             self._waiting.append(_PendingChange(index, term, document, now + self._timeout_ticks, deliver))
+
+    def _may_change(self, slots: Slots) -> bool:
+        """Return whether the other shards would adopt a change. Without a history, they copy only the first shard."""
+        record = slots.record
+        if slots.is_restored:
+            return True
+        if slots.is_standby or not record.own.slots:
+            return False
+        is_merged = self._raft.membership.version >= HISTORY_MIN_VERSION and self._has_history(slots)
+        return is_merged or record.first == record.own.name
+
+    def _has_history(self, slots: Slots) -> bool:
+        return has_history(self._machine.table.auth.document, slots.record.deployment)
+
+    def _keeps_history(self, slots: Slots) -> bool:
+        """Return whether to record a change. A restored shard begins no history, which would make old users newer."""
+        may_begin = self._raft.membership.version >= HISTORY_MIN_VERSION and not slots.is_restored
+        return may_begin or self._has_history(slots)
+
+    def _stamp(self, request: Mapping[str, Any]) -> Stamp:
+        """Return the stamp of a change. The node that has received it supplies `time_ms`, unless it is older."""
+        self._writer = self._writer or f"{self._raft.rng.getrandbits(48):012x}"
+        time_ms = request.get("time_ms")
+        return Stamp(time_ms if type(time_ms) is int and time_ms < MAX_TIME_MS else 0, self._writer)
 
     def poll(self) -> None:
         """Reply to the changes that were applied, or whose outcome is unknown because the term changed."""

@@ -6,6 +6,8 @@
 * `changes`: the operator's changes of the record
 * `standby`: replays the source's log, and takes the slots over
 * `duties`: what the leader does without a request; `sweep`: deletes the keys of other shards
+* `users`: merges the users of the other shards; `conflicts`: notices slots with two owners
+* `node_report`: what a node proves about itself before its cluster gets slots
 
 Only a `Link` does I/O, so the simulator runs all of this.
 """

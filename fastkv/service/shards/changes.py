@@ -2,10 +2,10 @@
 
 | Action | Fields | Effect |
 |---|---|---|
-| `init` | `record`, `if_version` | makes the cluster a shard, or updates its list of the others |
+| `init` | `record`, `if_version`; `give_up` if a running shard loses slots | makes the cluster a shard, or updates it |
 | `undo` | | makes it an ordinary cluster |
 | `begin` | `slots`, optionally | records a split |
-| `progress` | | reports a standby's replay |
+| `progress` | `source`, its addresses, optionally | reports a standby's replay |
 | `release` | `standby`, its addresses | gives the split's slots to that cluster |
 | `cancel` | `force`, optionally | ends a split. A standby commits that it will never take over |
 
@@ -26,19 +26,22 @@ from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.standby import cancelled
 from fastkv.service.shards.topology import Topology
+from fastkv.service.shards.users import SharedUsers
 from fastkv.shard_map import (
     ALL_SLOTS,
     MAX_SHARDS,
+    Shard,
     ShardRecord,
     Split,
     field,
     format_slots,
     missing_slots,
+    newest_retired,
     parse_slots,
     resolve,
     upper_half,
 )
-from fastkv.wire.shards import ACTIVE, STANDBY, Ask, Description
+from fastkv.wire.shards import ACTIVE, CONCURRENT_CHANGE, STANDBY, Ask, Description
 
 Request = Mapping[str, Any]
 
@@ -52,8 +55,9 @@ def roll_back_release(record: ShardRecord) -> ShardRecord:
 class Changes:
     """Validates and commits changes. The methods raise FastKVError, or ValueError for an invalid request."""
 
-    def __init__(self, local: LocalShard, topology: Topology, connect: Connect) -> None:
+    def __init__(self, local: LocalShard, topology: Topology, users: SharedUsers, connect: Connect) -> None:
         self._local, self._topology, self._connect = local, topology, connect
+        self._users = users
 
     async def execute(self, request: Request) -> None:
         """Execute any action but `progress`."""
@@ -61,6 +65,8 @@ class Changes:
         record: ShardRecord | None
         if action == "init":
             record = self._init(slots, request)
+            if slots is None or slots.is_restored or slots.record.former is not None:
+                await self._users.adopt(record)
         elif action == "undo":
             record = None
             self._check_undo(slots)
@@ -84,23 +90,36 @@ class Changes:
 
     def _init(self, slots: Slots | None, request: Request) -> ShardRecord:
         local, given = self._local, ShardRecord.from_json(request.get("record"))
-        record, shards = ShardRecord(given.deployment, given.first, given.own, given.others), [given.own, *given.others]
+        record = ShardRecord(given.deployment, given.first, given.own, given.others, retired=given.retired)
+        shards = [given.own, *given.others]
         if record.own.name != local.name or missing_slots(shards) or len(shards) > MAX_SHARDS:
             raise ValueError(f"the record must be for {local.name!r}, and have all slots in up to {MAX_SHARDS} shards")
         if field(request, "if_version", int) != (slots.version if slots else 0):
-            raise self._refusal("has changed concurrently; nothing was done, so retry")
+            raise self._refusal(CONCURRENT_CHANGE)
         if slots is None:
             self._check_shardable(given)
             return replace(record, sweeping=given.sweeping)
         old = slots.record
         if slots.is_standby or old.deployment != record.deployment:
             raise self._refusal("is a standby, or belongs to other shards; see `fastkv shard status`")
-        has_lost = record.own.slots != old.own.slots
-        if record.own.slots & ~old.own.slots or (has_lost and not slots.is_restored):
-            raise self._refusal(f"has slots {old.own.slots_text}, which only a split changes")
+        if record.own.slots & ~old.claim.slots:
+            raise self._refusal(f"has slots {old.claim.slots_text}, which only a split changes")
+        has_lost = record.own.slots != old.claim.slots
         if slots.is_restored:
-            return replace(record, sweeping=has_lost or old.sweeping or slots.is_released)
-        return replace(old, first=record.first, own=record.own, others=record.others)
+            return replace(record, sweeping=has_lost or old.sweeping or slots.is_released, restored_from=old.own.name)
+        if slots.is_released or (has_lost and old.split is not None):
+            raise self._refusal("is in the middle of a split; finish or cancel that first")
+        if has_lost and request.get("give_up") is not True:
+            raise self._refusal(f"has slots {old.claim.slots_text}, which only a split changes")
+        return replace(
+            old,
+            first=record.first,
+            own=record.own,
+            others=record.others,
+            retired=record.retired,
+            former=None,
+            sweeping=old.sweeping or has_lost or old.former is not None,
+        )
 
     def _check_shardable(self, record: ShardRecord) -> None:
         table = self._local.table
@@ -150,12 +169,16 @@ class Changes:
         if name == record.own.name or name in self._topology.remotes:
             raise self._refusal(f"already knows a shard {name!r}; give the standby another cluster.name")
         own = replace(record.own, slots=record.own.slots & ~split.slots, epoch=record.own.epoch + 1)
-        others = resolve([replace(found.cluster, slots=split.slots, epoch=own.epoch), *self._topology.others])
-        return replace(record, own=own, others=tuple(others), split=replace(split, standby=found.disks[0]))
+        standby = replace(found.cluster, slots=split.slots, epoch=own.epoch, disk=found.disks[0])
+        others = resolve([standby, *self._topology.others])
+        return replace(record, own=own, others=tuple(others), split=replace(split, standby=standby.disk))
 
     def _cancel(self, record: ShardRecord, request: Request) -> ShardRecord:
         if not record.released:
             return replace(record, split=None)
         if request.get("force") is not True:
             raise self._refusal("has released its slots, so its standby must cancel the split")
-        return roll_back_release(record)
+        taken_back = roll_back_release(record)
+        standbys = [each for each in record.others if each.slots & record.released]
+        retired = [Shard(each.name, record.released, taken_back.own.epoch) for each in standbys]
+        return replace(taken_back, retired=newest_retired([*record.retired, *retired]))

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Iterable
 from dataclasses import replace
 
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import FastKVError
-from fastkv.kv.auth import AuthDocument
 from fastkv.service.shards.changes import roll_back_release
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard, missing_slots
-from fastkv.wire.shards import ACTIVE, Ask
+from fastkv.shard_map import RETIREMENT_MIN_VERSION, Shard, ShardRecord, missing_slots
+from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)
 
@@ -30,17 +28,19 @@ def _without_primaries(shards: Iterable[Shard]) -> list[Shard]:
 
 
 class Duties:
-    """The loops of one node, which act while it leads."""
+    """The loop of one node, which acts while it leads."""
 
     def __init__(self, local: LocalShard, topology: Topology, standby: Standby, sweep: Sweep) -> None:
         self._local, self._topology, self._standby, self._sweep = local, topology, standby, sweep
-        self.problem = self.users_problem = ""
+        self.problem = ""
         """Why the last step has failed."""
+        self._members = b""
+        """The membership whose addresses the record is known to have."""
 
     async def run(self) -> None:
         """Run until cancelled."""
         try:
-            await asyncio.gather(self._maintain_record(), self._copy_users())
+            await self._maintain_record()
         finally:
             self._standby.stop()
 
@@ -59,22 +59,50 @@ class Duties:
                 log.warning("%s shard %s: %s", self._local.role, self._local.name, problem)
             self.problem = problem
             if not has_worked:
-                await asyncio.sleep(SPLIT_POLL_S if is_urgent else POLL_S)
+                await self._topology.wait_for_news(SPLIT_POLL_S if is_urgent else POLL_S)
 
     async def _step(self, slots: Slots) -> bool:
         """Do the next piece of work. Return False if there is none."""
-        record, others = slots.record, self._topology.others
+        record = slots.record
         if slots.is_standby:
             await self._standby.step(slots)
+        elif self._is_retired(record.own):
+            await self._retire(slots)
         elif slots.is_released:     # the standby compares this version of the record, so it must stay
             return await self._settle_release(slots)
         elif record.sweeping:
             await self._sweep.step(slots)
-        elif _without_primaries(others) == _without_primaries(record.others) or missing_slots([record.own, *others]):
-            return False
+        elif (updated := self._with_news(record)) != record:
+            await self._local.replace(slots, updated)
         else:
-            await self._local.replace(slots, replace(record, others=tuple(others)))
+            return False
         return True
+
+    def _is_retired(self, own: Shard) -> bool:
+        """Return whether another shard has recorded that an operator has replaced this one."""
+        if self._local.node.versions.cluster < RETIREMENT_MIN_VERSION:
+            return False
+        records = [each.record for each in self._topology.current.values() if each.record is not None]
+        return any(entry.retires(own) for record in records for entry in record.retired)
+
+    async def _retire(self, slots: Slots) -> None:
+        """Stop serving, and keep the keys: they may be the only copy of some writes."""
+        record = slots.record
+        own = replace(record.own, slots=0)
+        await self._local.replace(slots, replace(record, own=own, former=record.own, split=None, sweeping=False))
+        log.error("shard %s was replaced, and has stopped serving slots %s", own.name, record.own.slots_text)
+
+    def _with_news(self, record: ShardRecord) -> ShardRecord:
+        """Return the record with the other shards and the members as they are now, for restarts and for a standby."""
+        others = self._topology.others
+        if _without_primaries(others) != _without_primaries(record.others) and not missing_slots([record.own, *others]):
+            record = replace(record, others=tuple(others))
+        if (members := self._local.node.shard.membership) != self._members:
+            own = self._local.describe()[0]
+            if set(own.addresses) != set(record.own.addresses):
+                return replace(record, own=own)
+            self._members = members
+        return record
 
     async def _settle_release(self, slots: Slots) -> bool:
         """End the split once the standby has taken the slots over, or has committed that it never will."""
@@ -86,27 +114,3 @@ class Duties:
                 await self._local.replace(slots, ended if found.cluster.slots else roll_back_release(record))
                 return True
         return False
-
-    @property
-    def has_outdated_users(self) -> bool:
-        """Whether the first shard was last seen with other users or roles."""
-        slots = self._local.slots
-        first = self._topology.remotes.get(slots.record.first) if slots and self._local.role == ACTIVE else None
-        return first is not None and first.description is not None and first.description.users != self._local.users
-
-    async def _copy_users(self) -> None:
-        local = self._local
-        while True:
-            problem = ""
-            if local.slots is not None and local.node.shard.leads and self.has_outdated_users:
-                # The version is from before the read, so a slow response cannot replace a newer document.
-                version, link = local.table.auth.version, self._topology.remotes[local.slots.record.first].link
-                try:
-                    document = await link.request(Ask.USERS)
-                    AuthDocument.decode(document)
-                    if document != local.table.auth.document:
-                        local.node.shard.copy_users(version, document)
-                except (FastKVError, ValueError) as error:
-                    problem = f"cannot copy the users and roles of the first shard: {error}"
-            self.users_problem = problem
-            await asyncio.sleep(POLL_S)

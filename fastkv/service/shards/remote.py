@@ -35,10 +35,13 @@ Connect = Callable[[str, list[str]], Link]
 
 
 class RemoteShard:
-    """One other shard. `on_news` is called when its description has changed."""
+    """One other shard. Polls carry what `own_claim` returns. `on_news` is called when its description has changed."""
 
-    def __init__(self, link: Link, deployment: str, on_news: Callable[[], None]) -> None:
+    def __init__(
+        self, link: Link, deployment: str, own_claim: Callable[[], bytes], on_news: Callable[[], None]
+    ) -> None:
         self.link, self._deployment, self._on_news = link, deployment, on_news
+        self._own_claim = own_claim
         self.description: Description | None = None
         self._body, self._failure, self._responded_at = b"", "", time.monotonic()
         self._messages: deque[bytes] = deque()
@@ -55,6 +58,11 @@ class RemoteShard:
         """Whether the last poll has succeeded."""
         return not self._failure
 
+    @property
+    def current(self) -> Description | None:
+        """The description, if the last poll has succeeded."""
+        return self.description if self.is_responding else None
+
     async def run(self, on_lost: Callable[[int], object]) -> None:
         """Poll and relay until cancelled. `on_lost` receives the number of messages that may not have arrived."""
         try:
@@ -66,7 +74,7 @@ class RemoteShard:
         while True:
             was_responding = self.is_responding
             try:
-                self._accept(await self.link.request(Ask.DESCRIPTION))
+                self._accept(await self.link.request(Ask.DESCRIPTION, self._own_claim()))
                 self._failure, self._responded_at = "", time.monotonic()
             except (FastKVError, ValueError) as error:
                 self._failure = str(error)

@@ -16,23 +16,35 @@ from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError
 from fastkv.node import Node
 from fastkv.node.cluster.admin import AdminCallback
+from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
 from fastkv.service.encoded import EncodedService
 from fastkv.service.principal import Caller
 from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.shards.changes import Changes, Request
+from fastkv.service.shards.conflicts import Conflicts
 from fastkv.service.shards.duties import Duties
 from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.node_report import NodeReporter
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Spawn, Topology
-from fastkv.shard_map import Endpoints, resolve
-from fastkv.wire.shards import START_AGAIN, Ask, Description, decode_messages
+from fastkv.service.shards.users import SharedUsers
+from fastkv.shard_map import Endpoints, field, resolve
+from fastkv.wire.shards import ACTIVE, START_AGAIN, Ask, Description, decode_claim, decode_messages
 
 DESCRIPTION_AGE_S = 0.25
 """Polls share a description for this long, so that their cost does not grow with the number of shards."""
+USERS_WAIT_SHARE = 0.8
+"""The part of the request timeout for which a change of users waits for the other shards."""
+RETIRED = "this shard was replaced, and serves no slots. It keeps its keys; see `fastkv shard status`"
 
 Deliver = Callable[[int, bytes], None]
+Submit = Callable[[dict[str, Any], AdminCallback], None]
+
+
+def _addresses(request: Request, name: str) -> list[str]:
+    return [str(each) for each in field(request, name, list, [])]
 
 
 class ShardService:
@@ -47,10 +59,16 @@ class ShardService:
         self.local = local = LocalShard(config.cluster.name, node, self._node.machine.table)
         queue_bytes = MemoryBudget.of(config.limits.memory_bytes).share(128)
         self.topology = topology = Topology(local, connect, spawn, queue_bytes)
-        self._changes, self._standby = Changes(local, topology, connect), Standby(local, topology, connect)
+        self.users = SharedUsers(local, topology, connect, encoded.confirm)
+        self.conflicts = Conflicts(local, topology)
+        self._reporter = NodeReporter(config, node, connect)
+        self._changes = Changes(local, topology, self.users, connect)
+        self._standby = Standby(local, topology, connect)
         self.duties = Duties(local, topology, self._standby, Sweep(local, commands))
         self._task: asyncio.Task[None] | None = None
         self._description, self._description_until = b"", 0.0
+        self._users_version = 0
+        """The version of the users in that description."""
         self.on_change = node.shard.on_change
         self.on_change.append(self._follow_record)
         node.admin_handlers["shard"] = lambda request, deliver: spawn(self._execute(request, deliver))
@@ -62,7 +80,10 @@ class ShardService:
         self._description_until = 0.0
         self.topology.update()
         if self._task is None and self.local.slots is not None:
-            self._task = self._spawn(self.duties.run())
+            self._task = self._spawn(self._run())
+
+    async def _run(self) -> None:
+        await asyncio.gather(self.duties.run(), self.users.run(), self.conflicts.run())
 
     def stop(self) -> None:
         """Stop the background work."""
@@ -103,13 +124,23 @@ class ShardService:
         """Describe this cluster."""
         local, slots, (cluster, offline) = self.local, self.local.slots, self.local.describe()
         record = None if slots is None else slots.record
-        if record is not None and cluster.slots:
+        if record is not None and local.role == ACTIVE:
             record = replace(record, others=tuple(self.topology.others))
         return Description(
-            local.role, cluster, record, slots.version if slots else 0, f"{slots.hash_before if slots else 0:016x}",
-            self._node.shard.disks, self._node.leader, offline, local.users,
+            role=local.role,
+            cluster=cluster,
+            record=record,
+            version=slots.version if slots else 0,
+            hash_before=f"{slots.hash_before if slots else 0:016x}",
+            disks=self._node.shard.disks,
+            leader=self._node.leader,
+            offline=offline,
+            users=local.users,
             slots_revision=slots.revision if slots else 0,
-        )  # fmt: skip
+            requires_auth=self._node.guard.auth_required,
+            responding=tuple(self.topology.current),
+            conflicting=self.conflicts.witnessed,
+        )
 
     def summarize(self) -> list[dict[str, Any]]:
         """Return all shards in slot order, each with its state and leader as far as this node knows."""
@@ -128,16 +159,52 @@ class ShardService:
         if self.local.slots is not None and self.local.slots.is_restored:
             return [status_message(Status.NO_SLOTS).decode()]
         remotes, stalled = self.topology.remotes.items(), self.duties.problem
-        found = [f"shard {name} is unreachable: {each.problem}" for name, each in remotes if each.problem]
-        return [*found, stalled and f"this shard cannot proceed: {stalled}", self.duties.users_problem]
+        is_retired = self.local.slots is not None and self.local.slots.record.former is not None
+        return [
+            RETIRED if is_retired else "",
+            *map(str, self.conflicts.current),
+            *(f"shard {name} is unreachable: {each.problem}" for name, each in remotes if each.problem),
+            *(f"shard {name} admits anonymous clients: set auth.enabled on it" for name in self.users.unprotected),
+            stalled and f"this shard cannot proceed: {stalled}",
+            self.users.problem,
+        ]
 
     # -- requests ------------------------------------------------------------------------------------------------------
+
+    def change_users(self, request: Request, submit: Submit, deliver: AdminCallback) -> None:
+        """Submit a change of users or roles. On a shard, the response names in `unreached` the others that lack it."""
+        slots = self.local.slots
+        if slots is None:
+            submit(dict(request), deliver)
+            return
+        is_first = slots.record.first == self.local.name
+        if not (self._node.guard.auth_required or is_first or slots.is_restored):
+            # One node without auth.enabled must not let anonymous clients create users on all shards.
+            deliver(Status.MOVED, {"error": NOT_FIRST_SHARD.format(slots.record.first)})
+            return
+
+        def changed(status: int, response: dict[str, Any]) -> None:
+            if status == Status.OK and self.topology.remotes:
+                self._spawn(self._confirm_users(response, deliver))
+            else:
+                deliver(status, response)
+
+        submit({**request, "time_ms": self._node.time.now_ms}, changed)
+
+    async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:
+        unreached = list(self.topology.remotes)
+        try:
+            unreached = await self.users.unreached(USERS_WAIT_SHARE * self._config.limits.request_timeout_ms / 1000)
+        finally:
+            deliver(Status.OK, response | {"unreached": unreached})
+            self._node.ingress.request_wake()
 
     async def _execute(self, request: Request, deliver: AdminCallback) -> None:
         try:
             if not self._node.shard.leads:
                 deliver(Status.NO_LEADER, {"error": "the leader is not ready yet; nothing was done"})
             elif request.get("action") == "progress":
+                self._standby.source_addresses = _addresses(request, "source") or self._standby.source_addresses
                 deliver(Status.OK, self._standby.progress() | {"problem": self.duties.problem})
             else:
                 await self._changes.execute(request)
@@ -158,28 +225,50 @@ class ShardService:
                 answer = Status.INVALID_REQUEST, f"invalid SHARD request: {error}".encode()
             deliver(*answer)
 
-        if body and body[0] in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES):
+        if body and body[0] == Ask.NODE:
+            self._spawn(self._report_node(caller, body[1:], deliver))
+        elif body and body[0] in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES):
             self._encoded.confirm(confirmed)
         else:
             confirmed(Status.OK)
 
+    async def _report_node(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
+        try:
+            # The node sends its password to the addresses in the request.
+            if not caller.has_permission("members"):
+                deliver(Status.PERMISSION_DENIED, admin_denied(caller, "members"))
+            else:
+                deliver(Status.OK, (await self._reporter.report(decode_claim(body)[1] if body else None)).encode())
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, f"invalid SHARD request: {error}".encode())
+        self._node.ingress.request_wake()
+
+    def _cached_description(self, *, refresh: bool) -> bytes:
+        users_version = self.local.table.auth.version       # a change of users waits until all shards show it
+        if refresh or time.monotonic() >= self._description_until or users_version != self._users_version:
+            self._description, self._users_version = self.describe().encode(), users_version
+            self._description_until = time.monotonic() + DESCRIPTION_AGE_S
+        return self._description
+
+    def _is_shard(self, caller: Caller) -> bool:
+        return caller.has_permission("backup") and (caller.grants is None or caller.name == self._config.shards.user)
+
     def _answer(self, caller: Caller, ask: Ask, body: bytes) -> tuple[int, bytes]:
         if ask in (Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION):
-            if ask == Ask.CURRENT_DESCRIPTION or time.monotonic() >= self._description_until:
-                self._description = self.describe().encode()
-                self._description_until = time.monotonic() + DESCRIPTION_AGE_S
-            return Status.OK, self._description
+            if body and self._is_shard(caller):
+                self.topology.note_caller(body)
+            return Status.OK, self._cached_description(refresh=ask == Ask.CURRENT_DESCRIPTION)
         if not caller.has_permission("backup"):
             return Status.PERMISSION_DENIED, admin_denied(caller, "backup")
-        if self.local.slots is None:
-            return Status.CHANGE_REFUSED, b"this cluster is not sharded"
         if ask == Ask.USERS:
             return Status.OK, self.local.table.auth.document
+        if self.local.slots is None:
+            return Status.CHANGE_REFUSED, b"this cluster is not sharded"
         if ask == Ask.ENTRIES:
             if (entries := self._node.shard.read_entries(first := int.from_bytes(body[:8], "little"))) is None:
                 return Status.COMPACTED, f"the source no longer has entry {first} in its log; {START_AGAIN}".encode()
             return Status.OK, entries.encode()
-        if caller.grants is not None and caller.name != self._config.shards.user:
+        if not self._is_shard(caller):
             return Status.PERMISSION_DENIED, b"permission denied: only the user in shards.user may relay messages"
         for channel, message in decode_messages(body):
             self._on_relayed(channel, message)

@@ -42,6 +42,8 @@ class Standby:
         self._matched_at: float | None = None
         """When the fetch began after which the state hashes were last equal."""
         self._source_index = self._diverged_at = 0
+        self.source_addresses: list[str] = []
+        """From the operator, in case all members of the source were replaced while the standby was down."""
 
     def progress(self) -> dict[str, Any]:
         """Return the entries that are left, and the age of the last state that was equal to the source's."""
@@ -58,7 +60,7 @@ class Standby:
         if problem := shard.limits_problem:
             raise ChangeRefused(f"{problem}; give its nodes the source's memory and `limits`")
         link = self._link = self._link or self._connect(source.name, [])
-        link.addresses = next((each for each in self._topology.others if each.name == source.name), source).addresses
+        link.addresses = list(dict.fromkeys([*self.source_addresses, *self._topology.addresses_of(source.name)]))
         began_at, position = time.monotonic(), self._local.table.shard.position
         request = (0 if slots.is_released else position + 1).to_bytes(8, "little")
         entries = Entries.decode(await link.request(Ask.ENTRIES, request, FETCH_TIMEOUT_S))
@@ -85,9 +87,18 @@ class Standby:
             await asyncio.sleep(MIN_STEP_S)
             return
         local.node.time.inherit(entries.time_ms)
-        own = replace(local.describe()[0], slots=record.released, epoch=record.own.epoch)
+        own = replace(local.describe()[0], slots=record.released, epoch=record.own.epoch, disk=record.split.standby)
         others = tuple(resolve([source.cluster, *record.others], own.slots))
-        taken = ShardRecord(record.deployment, record.first, own, others, sweeping=True, lag_ms=entries.lag_ms)
+        taken = ShardRecord(
+            deployment=record.deployment,
+            first=record.first,
+            own=own,
+            others=others,
+            sweeping=True,
+            lag_ms=entries.lag_ms,
+            retired=record.retired,
+            split_from=source.cluster.name,
+        )
         await local.replace(slots, taken)
         log.info("took slots %s over from shard %s", own.slots_text, source.cluster.name)
 

@@ -1,17 +1,25 @@
-"""Where the other shards are: what the record says, corrected by polls. It never changes this shard's own slots."""
+"""Where the other shards are: what the record says, corrected by this node's polls and by theirs.
+
+It never changes this shard's own slots.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
 from fastkv.service.shards.local import LocalShard
-from fastkv.service.shards.remote import Connect, RemoteShard
+from fastkv.service.shards.remote import POLL_S, Connect, RemoteShard
 from fastkv.shard_map import MAX_SHARDS, Shard, resolve
-from fastkv.wire.shards import ACTIVE, encode_message
+from fastkv.wire.shards import ACTIVE, Description, decode_claim, encode_claim, encode_message
 
 Spawn = Callable[[Coroutine[Any, Any, None]], "asyncio.Task[None]"]
+
+CALLER_TTL_S = 3 * POLL_S
+"""How long the claim in another shard's poll counts."""
+MAX_CALLERS = 4 * MAX_SHARDS
 
 
 class Topology:
@@ -24,9 +32,15 @@ class Topology:
         self.remotes: dict[str, RemoteShard] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.lost_messages = 0
+        self._own_claim = b""
+        self._callers: dict[bytes, tuple[Shard, float]] = {}
+        """The claims of the shards that poll this node and when they expire, by their encoded form."""
+        self._waiters: set[asyncio.Event] = set()
 
     def update(self) -> None:
         """Follow the record and the latest descriptions."""
+        for waiter in self._waiters:
+            waiter.set()
         slots = self._local.slots
         if slots is None or slots.is_restored:      # a restore for a test must not reach production
             self.stop()
@@ -34,16 +48,65 @@ class Topology:
         record = slots.record
         polled = [each.description for each in self.remotes.values() if each.description is not None]
         claims = [each.cluster for each in polled if each.role == ACTIVE]
-        claims += [*record.others, record.own, *(shard for each in polled for shard in each.shards)]
+        claims += [*record.others, record.own, *(shard for each in polled for shard in each.shards), *self.callers]
         taken = 0 if slots.is_standby else record.own.slots
+        self._own_claim = encode_claim(record.deployment, record.own) if taken else b""
         self.others = resolve([each for each in claims if each.name != self._local.name], taken)[: 2 * MAX_SHARDS]
         for name in self.remotes.keys() - {each.name for each in self.others}:
             self._drop(name)
         for shard in self.others:
             if shard.name not in self.remotes:
-                remote = RemoteShard(self._connect(shard.name, shard.addresses), record.deployment, self.update)
+                link = self._connect(shard.name, shard.addresses)
+                remote = RemoteShard(link, record.deployment, self._current_claim, self.update)
                 self.remotes[shard.name], self._tasks[shard.name] = remote, self._spawn(remote.run(self._count_lost))
-            self.remotes[shard.name].link.addresses = shard.addresses
+            self.remotes[shard.name].link.addresses = self.addresses_of(shard.name)
+
+    def note_caller(self, encoded: bytes) -> None:
+        """Learn from a poll, which may come from a shard that was split off while this one was down.
+
+        Raises ValueError if the claim is invalid.
+        """
+        now, slots = time.monotonic(), self._local.slots
+        if encoded in self._callers:
+            self._callers[encoded] = self._callers[encoded][0], now + CALLER_TTL_S
+            return
+        deployment, claim = decode_claim(encoded)
+        self._callers = {key: each for key, each in self._callers.items() if each[1] > now}
+        if slots is not None and slots.record.deployment == deployment and len(self._callers) < MAX_CALLERS:
+            self._callers[encoded] = claim, now + CALLER_TTL_S
+            self.update()
+
+    @property
+    def callers(self) -> list[Shard]:
+        """The claims of the shards that poll this node."""
+        now = time.monotonic()
+        return [claim for claim, expires_at in self._callers.values() if expires_at > now]
+
+    def addresses_of(self, name: str) -> list[str]:
+        """Return the addresses of another shard. The record's may be newer than those of its last response."""
+        recorded = (self._local.slots.record.own, *self._local.slots.record.others) if self._local.slots else ()
+        claims = [each for each in (*self.others, *recorded) if each.name == name]
+        return list(dict.fromkeys(address for each in claims for address in each.addresses))
+
+    def _current_claim(self) -> bytes:
+        """Return this shard's claim. A node without a leader sends none, because it may have missed a split."""
+        return self._own_claim if self._local.node.leader else b""
+
+    @property
+    def current(self) -> dict[str, Description]:
+        """The descriptions of the shards that respond, by name."""
+        return {name: found for name, remote in self.remotes.items() if (found := remote.current) is not None}
+
+    async def wait_for_news(self, timeout_s: float) -> None:
+        """Wait until the record or a description has changed, but no longer than this."""
+        waiter = asyncio.Event()
+        timer = asyncio.get_running_loop().call_later(timeout_s, waiter.set)
+        self._waiters.add(waiter)
+        try:
+            await waiter.wait()
+        finally:
+            self._waiters.discard(waiter)
+            timer.cancel()
 
     def publish(self, channel: bytes, message: bytes) -> None:
         """Relay a message to the other shards."""

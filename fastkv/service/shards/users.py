@@ -1,0 +1,141 @@
+"""Keeps the users, roles and tokens of all shards equal. Each leader merges those of the others into its own."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import closing
+
+from fastkv._core.codes import Status
+from fastkv.errors import ChangeRefused, FastKVError, NotDone, Unavailable
+from fastkv.kv.auth import AuthDocument
+from fastkv.kv.auth_history import HISTORY_MIN_VERSION, begin_history, merge
+from fastkv.service.shards.local import LocalShard, result_of
+from fastkv.service.shards.remote import POLL_S, Connect, Link
+from fastkv.service.shards.topology import Topology
+from fastkv.shard_map import Shard, ShardRecord
+from fastkv.wire.shards import ACTIVE, Ask, Description
+
+APPLY_POLL_S = 0.01
+APPLY_TIMEOUT_S = 3.0
+
+
+async def _fetch(link: Link) -> bytes:
+    """Return a shard's document. Raise FastKVError, or ValueError if it is invalid."""
+    document = await link.request(Ask.USERS)
+    AuthDocument.decode(document)
+    return document
+
+
+class SharedUsers:
+    """One node's part in sharing the users. `confirm` calls back with a status after a read round."""
+
+    def __init__(
+        self, local: LocalShard, topology: Topology, connect: Connect, confirm: Callable[[Callable[..., None]], None]
+    ) -> None:
+        self._local, self._topology, self._connect = local, topology, connect
+        self._confirm = confirm
+        self.problem = ""
+        """Why the last merge has failed."""
+        self._begun = "", b""
+        """The last deployment and document that were seen to have a history. This saves decoding them again."""
+
+    @property
+    def differing(self) -> list[str]:
+        """The names of the responding shards that have other users or roles."""
+        if self._local.role != ACTIVE:
+            return []
+        own = self._local.users
+        return [name for name, found in self._topology.current.items() if found.users != own]
+
+    @property
+    def unprotected(self) -> list[str]:
+        """The names of the shards that admit anonymous clients although this node does not."""
+        if not self._local.node.guard.auth_required:
+            return []
+        return [name for name, found in self._topology.current.items() if found.requires_auth is False]
+
+    async def run(self) -> None:
+        """Merge while this node leads, until cancelled."""
+        while True:
+            slots, problem = self._local.slots, ""
+            if slots is not None and self._local.role == ACTIVE and self._local.node.shard.leads:
+                problem = await self._merge_all(slots.record)
+            self.problem = problem
+            await self._topology.wait_for_news(POLL_S)
+
+    async def _merge_all(self, record: ShardRecord) -> str:
+        """Merge the documents that differ, and return why one could not be merged."""
+        problem = ""
+        for name in self.differing:
+            if (remote := self._topology.remotes.get(name)) is None:
+                continue
+            try:
+                await self._install(record, await _fetch(remote.link), prefer_theirs=name == record.first)
+            except (FastKVError, ValueError) as error:
+                problem = f"cannot copy the users and roles of shard {name}: {error}"
+        try:
+            await self._begin_history(record)
+        except FastKVError as error:
+            problem = str(error)
+        return problem
+
+    async def adopt(self, record: ShardRecord) -> None:
+        """Get the newest users before this cluster serves with this record. Raise FastKVError if that fails.
+
+        A new shard takes those of the first. A restored one has missed changes, which any other shard may have.
+        """
+        is_new = self._local.slots is None
+        for shard in record.others:
+            if not is_new or shard.name == record.first:
+                found, document = await self._ask(shard)
+                await self._install(record, document, prefer_theirs=is_new or found.role == ACTIVE)
+        await self._begin_history(record)
+
+    async def _ask(self, shard: Shard) -> tuple[Description, bytes]:
+        try:
+            with closing(self._connect(shard.name, shard.addresses)) as link:
+                return Description.decode(await link.request(Ask.CURRENT_DESCRIPTION)), await _fetch(link)
+        except (FastKVError, ValueError) as error:
+            text = f"cluster {self._local.name!r} cannot copy the users of {shard.name!r} as shards.user: {error}"
+            raise (Unavailable if isinstance(error, NotDone) else ChangeRefused)(text) from None
+
+    async def _begin_history(self, record: ShardRecord) -> None:
+        """On the first shard, begin the history, from which the others learn that it merges their changes."""
+        local, own = self._local, self._local.table.auth.document
+        if record.first != local.name or local.node.versions.cluster < HISTORY_MIN_VERSION:
+            return
+        if own and self._begun != (record.deployment, own):
+            await self._install(record, begin_history(own, record.deployment), prefer_theirs=False)
+            self._begun = record.deployment, local.table.auth.document
+
+    async def _install(self, record: ShardRecord, theirs: bytes, *, prefer_theirs: bool) -> None:
+        """Merge a document into this shard's, and wait until that is applied. Raise Unavailable if it is not."""
+        local, deadline = self._local, time.monotonic() + APPLY_TIMEOUT_S
+        while (ours := local.table.auth.document) != theirs:
+            if (merged := merge(ours, theirs, record.deployment, prefer_theirs=prefer_theirs)) == ours:
+                return
+            if not local.node.shard.leads or time.monotonic() > deadline:
+                raise Unavailable(f"cluster {local.name!r} cannot store the users and roles of the shards")
+            local.node.shard.copy_users(local.table.auth.version, merged)
+            await asyncio.sleep(APPLY_POLL_S)
+
+    async def unreached(self, timeout_s: float) -> list[str]:
+        """Wait until the other shards have this shard's users, and return the names of those that do not."""
+        deadline = time.monotonic() + timeout_s
+        while not await self._catch_up():       # applying a change of users ends the reads in flight
+            if time.monotonic() >= deadline:
+                return list(self._topology.remotes)
+            await asyncio.sleep(APPLY_POLL_S)
+        while True:
+            own, remotes = self._local.users, self._topology.remotes
+            behind = [name for name, each in remotes.items() if each.current is None or each.current.users != own]
+            if time.monotonic() >= deadline or all(remotes[name].problem for name in behind):
+                return behind
+            await self._topology.wait_for_news(POLL_S)
+
+    async def _catch_up(self) -> bool:
+        """Wait until this node has applied all committed changes, and return False if that fails."""
+        status: int = await result_of(lambda done: self._confirm(lambda status, *_: done(status)))
+        return status == Status.OK

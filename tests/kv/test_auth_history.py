@@ -1,0 +1,141 @@
+"""Shards merge their users: all end with the same, and what was removed stays removed."""
+
+from __future__ import annotations
+
+import random
+from itertools import count, permutations
+
+import pytest
+
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change, exceeds_range_limits
+from fastkv.kv.auth_history import Stamp, begin_history, has_history, merge, record_change
+
+DEPLOYMENT = "shop"
+CLOCK = count(1)
+
+
+def plain(*names):
+    document = AuthDocument()
+    for name in names:
+        document = apply_change(document, {"set": "user", "name": name})
+    return document.encode()
+
+
+def changed(document, writer, time_ms=None, **request):
+    after = apply_change(AuthDocument.decode(document), request).encode()
+    return record_change(document, after, DEPLOYMENT, Stamp(next(CLOCK) if time_ms is None else time_ms, writer))
+
+
+def merged(one, other):
+    result = merge(one, other, DEPLOYMENT, prefer_theirs=False)
+    assert result == merge(other, one, DEPLOYMENT, prefer_theirs=False)
+    return result
+
+
+def users(document):
+    return dict(AuthDocument.decode(document).users)
+
+
+@pytest.fixture(params=["older than the history", "created in it"])
+def base(request):
+    if request.param == "created in it":
+        return changed(plain("admin"), "a", set="user", name="bob")
+    return begin_history(plain("admin", "bob"), DEPLOYMENT)
+
+
+def test_a_backup_neither_returns_a_removed_user_nor_drops_a_new_one(base):
+    running = changed(changed(base, "a", remove="user", name="bob"), "a", set="user", name="carol")
+    assert merged(base, running) == running
+    restored = changed(base, "a2", set="user", name="dave")
+    assert users(merged(restored, running)).keys() == {"admin", "carol", "dave"}
+
+
+def test_a_removal_wins_over_a_later_update_and_takes_new_tokens_along(base):
+    removed = changed(base, "b", remove="user", name="bob")
+    updated = changed(base, "a", set="user", name="bob", password="new")
+    updated = changed(updated, "a", set="token", name="t", user="bob", sha256="0" * 64)
+    result = AuthDocument.decode(merged(removed, updated))
+    assert (result.users.keys(), result.tokens) == ({"admin"}, {})
+
+
+def test_a_user_can_be_created_again(base):
+    removed = changed(base, "b", remove="user", name="bob")
+    again = changed(removed, "a", set="user", name="bob", password="new")
+    assert [users(merged(again, old))["bob"].password for old in (base, removed)] == ["new", "new"]
+
+
+def test_the_later_update_wins_even_after_a_clock_went_back(base):
+    ahead = changed(base, "a", 10**12, set="user", name="bob", password="1")
+    later = changed(ahead, "b", 5, set="user", name="bob", password="2")
+    concurrent = changed(base, "c", 10**11, set="user", name="bob", password="3")
+    assert users(merged(merged(ahead, concurrent), later))["bob"].password == "2"
+
+
+def test_a_document_without_this_history_is_older(base):
+    foreign = begin_history(plain("eve"), "another")
+    assert not has_history(foreign, DEPLOYMENT)
+    for old in plain("eve"), foreign, b"":
+        assert merge(base, old, DEPLOYMENT, prefer_theirs=True) == merged(old, base) == base
+    assert [merge(plain("x"), plain("y"), DEPLOYMENT, prefer_theirs=each) for each in (False, True)] == [
+        plain("x"), plain("y"),
+    ]  # fmt: skip
+
+
+def test_two_changes_never_add_up_to_ranges_that_a_node_cannot_load(base):
+    def role(prefix, size):
+        return {"set": "role", "name": prefix, "read": [f"{prefix}{number}" for number in range(size)]}
+
+    def is_too_large(size):
+        return exceeds_range_limits(apply_change(AuthDocument(), role("x", size)).roles["x"])
+
+    size = next(1 << bits for bits in range(20) if is_too_large(2 << bits))
+    start = changed(changed(base, "a", **role("x", size)), "a", **role("y", 0))
+    assigned = changed(start, "a", set="user", name="bob", roles=["x", "y"])
+    result = merged(assigned, changed(start, "b", **role("y", size)))
+    assert users(result)["bob"].roles == ()
+    assert merged(result, assigned) == result
+
+
+def test_removed_tokens_leave_nothing_behind(base):
+    document = first = changed(base, "a", 10**12, set="user", name="bob", password="1")
+    for number in range(100):
+        document = changed(document, "a", set="token", name=f"t{number}", user="bob", sha256="0" * 64)
+        document = changed(document, "a", remove="token", name=f"t{number}")
+    assert len(document) == len(first)
+
+
+@pytest.mark.parametrize("document", [b"[]", b"{}", b'{"users":{},"roles":{},"tokens":{},"history":1}', b"{"])
+def test_an_invalid_document_is_refused(document):
+    with pytest.raises(ValueError):  # noqa: PT011
+        merge(b"", document, DEPLOYMENT, prefer_theirs=True)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_shards_converge_and_no_removed_user_returns(seed):
+    rng, names = random.Random(seed), ["u1", "u2", "u3"]
+    shards = dict.fromkeys("abc", begin_history(plain(*names), DEPLOYMENT))
+    backups, writers, removed = list(shards.values()), dict(zip("abc", "abc", strict=True)), set()
+    for step in range(60):
+        shard, name, action = rng.choice("abc"), rng.choice(names), rng.random()
+        if action < 0.3:
+            shards[shard] = merged(shards[shard], shards[rng.choice("abc")])
+        elif action < 0.4:      # the shard is lost, and a restored one joins the others
+            shards[shard], writers[shard] = merged(rng.choice(backups), shards[shard]), f"{shard}{step}"
+        elif action < 0.55:
+            names.append(f"new{step}")
+            shards[shard] = changed(shards[shard], writers[shard], set="user", name=names[-1])
+        elif name in users(shards[shard]):
+            request = {"remove": "user"} if action < 0.7 else {"set": "user", "password": str(step)}
+            shards[shard] = changed(shards[shard], writers[shard], rng.randrange(1000), name=name, **request)
+            removed |= {name} if action < 0.7 else set()
+        backups.append(shards[shard])
+    for one, other in [*permutations("abc", 2)] * 2:
+        shards[one] = merged(shards[one], shards[other])
+    assert len(set(shards.values())) == 1
+    assert users(shards["a"]).keys() == set(names) - removed
+
+
+def test_the_history_does_not_change_what_a_change_may_do(base):
+    with pytest.raises(AuthChangeRefusedError, match="not found"):
+        changed(base, "a", remove="user", name="history")
+    assert "a/b" in users(merged(base, changed(base, "a", set="user", name="a/b")))
