@@ -17,7 +17,7 @@ from fastkv.errors import BadBackup, NoSpace, Timeout, Unavailable
 from fastkv.file_kinds import BBOLT, identify_file
 from fastkv.shard_map import ALL_SLOTS
 from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
-from fastkv.storage.backup_format import Backup, Progress, Stage, StreamInfo, no_progress, silent_stage
+from fastkv.storage.backup_format import Backup, Progress, Stage, StreamInfo, no_progress, read_backup, silent_stage
 from fastkv.storage.backup_pipe import PipeWriter
 from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb.format import encode_identity
@@ -54,6 +54,11 @@ def describe(path: Path | str, backup: Backup, contents: Contents) -> dict[str, 
         described["slots"] = contents.record.own.slots_text
         described["partial"] = contents.record.own.slots != ALL_SLOTS
     return described
+
+
+def read_trailer(file: Path) -> Backup:
+    """Return what a backup says about itself, without verifying it. Raises BadBackup or OSError."""
+    return read_backup(file)
 
 
 def status(file: Path | Pipe, stage: Stage = silent_stage) -> dict[str, Any]:

@@ -60,7 +60,7 @@ from fastkv.storage.lineage import Lineage
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
 from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, reserve_lock_file, set_meta
-from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
+from fastkv.storage.restore_origin import RestoreOrigin, member_disks, read_origin, write_origin
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 
@@ -140,10 +140,12 @@ def restore(
             return _finish_directory(plan, source, directory, stage)
 
 
-def is_restored_as(config: NodeConfig) -> bool:
-    """Return whether a restore has already created this node's data directory."""
+def restored_backup(config: NodeConfig) -> str | None:
+    """Return the identity of the backup that a node was restored from; empty if unknown, and None if it was not."""
     identity = read_identity(path) if (path := config.data_dir / IDENTITY_FILE).exists() else {}
-    return identity.get("cluster") == config.cluster.name and bool(identity.get("restored"))
+    if identity.get("cluster") != config.cluster.name or not identity.get("restored"):
+        return None
+    return origin.backup if (origin := read_origin(config.data_dir)) else ""
 
 
 def _restore_pipe(plan: RestorePlan, pipe: Pipe, stage: Stage) -> dict[str, Any]:
@@ -273,13 +275,11 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         meta = _replay(plan, store, source.entries(meta.applied_index + 1, source.last_index), source.last_index, stage)
     elif isinstance(source, Backup) and plan.archive is not None:
         meta = _replay_archive(plan, source, meta, store, stage)
-    from_postgres = isinstance(source, PostgresSource)
-    disks = member_disks(meta) | ({source.disk} if isinstance(source, PostgresSource) else set())
-    write_origin(directory.path, RestoreOrigin(meta.applied_index, meta.applied_term, sorted(disks), from_postgres))
     members = _restored_membership(plan, meta)
     index, revision = meta.applied_index, meta.revision
     bump = BUMP if plan.bump is None else plan.bump
     revision_bump = 0 if plan.standby or (plan.bump is None and isinstance(source, EtcdSource)) else bump
+    write_origin(directory.path, _describe_origin(source, meta, revision + revision_bump))
     if (shard := mark_restored(store, cluster, index if plan.standby else 0)) is not None:
         details["shard"] = {"name": shard.own.name, "slots": shard.own.slots_text, "standby": plan.standby}
         details["shard"]["splitting"] = shard.split is not None and not shard.released
@@ -314,6 +314,18 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         "state_hash": f"{meta.state_hash:016x}",
         **details,
     }
+
+
+def _describe_origin(source: Source, meta: StoreMeta, new_revision: int) -> RestoreOrigin:
+    disks = member_disks(meta) | ({source.disk} if isinstance(source, PostgresSource) else set())
+    return RestoreOrigin(
+        index=meta.applied_index,
+        term=meta.applied_term,
+        disks=sorted(disks),
+        from_postgres=isinstance(source, PostgresSource),
+        backup=source.identity if isinstance(source, Backup) else "",
+        revision=new_revision,
+    )
 
 
 def _remove_leftover(unfinished: Path) -> None:

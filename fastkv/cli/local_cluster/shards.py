@@ -11,7 +11,8 @@ from fastkv.cli.local_cluster.plan import ClusterPlan
 from fastkv.cli.local_cluster.secure import USER
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.init import initialize
-from fastkv.cli.shard.split import until_done
+from fastkv.cli.shard.plan import Decisions
+from fastkv.cli.shard.waiting import until_done
 from fastkv.client import AsyncClient
 
 TIMEOUT_S = 30.0
@@ -26,8 +27,8 @@ def initialize_shards(plan: ClusterPlan) -> None:
     addresses = [",".join(str(node.raft) for node in each.nodes.values()) for each in plan.clusters]
 
     async def step() -> None:
-        if not all([(await clusters.describe(each)).record for each in addresses]):
-            await initialize(clusters, addresses)
+        if not all([(await clusters.identify(each)).record for each in addresses]):
+            await initialize(clusters, addresses, Decisions(), TIMEOUT_S, lambda text: None)
 
     with ThreadPoolExecutor(1) as pool:     # the caller's thread may have an event loop
         pool.submit(asyncio.run, until_done(step, TIMEOUT_S, lambda text: None)).result()

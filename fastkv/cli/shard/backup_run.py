@@ -101,7 +101,7 @@ class BackupRun:
 
     async def _ask(self, shard: Shard) -> None:
         try:
-            found = await self._clusters.describe(endpoints_of(shard))
+            found = await self._clusters.describe(shard)
         except FastKVError as error:
             self.failures[shard.name] = error
             return

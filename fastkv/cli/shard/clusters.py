@@ -3,20 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import Any, NamedTuple
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Any, NamedTuple, TypeVar
 
 from fastkv.cli.client_factory import async_client
+from fastkv.cli.shard.waiting import POLL_S
 from fastkv.client import AsyncClient
-from fastkv.client.addresses import parse_endpoints
-from fastkv.errors import ChangeRefused, FastKVError, Unsupported
+from fastkv.client.addresses import Address, parse_endpoints
+from fastkv.client.dialer import Dialer
+from fastkv.client.marshalling import error_from_reply
+from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
+from fastkv.codec import Opcode, Status
+from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported
 from fastkv.shard_map import Shard, resolve
-from fastkv.wire.shards import Ask, Description
+from fastkv.wire.shards import Ask, Description, NodeReport, encode_claim
+
+T = TypeVar("T")
 
 
 def endpoints_of(shard: Shard) -> str:
     """Return a shard's addresses in the form of --endpoints."""
     return ",".join(shard.addresses)
+
+
+def is_same_cluster(one: Shard, other: Shard) -> bool:
+    """Return whether two descriptions are of one cluster. A restored cluster may have the name of the old one."""
+    is_apart = one.nodes and other.nodes and set(one.addresses).isdisjoint(other.addresses)
+    return one.name == other.name and not is_apart
 
 
 class Clusters(NamedTuple):
@@ -25,28 +40,48 @@ class Clusters(NamedTuple):
     timeout_s: float
     connect: Callable[..., AsyncClient] = async_client
 
-    async def describe(self, endpoints: str, ask: Ask = Ask.CURRENT_DESCRIPTION) -> Description:
-        """Describe the cluster at these endpoints."""
-        async with self.connect(endpoints, timeout=self.timeout_s, follow_leader=False) as kv:
-            try:
-                return await kv._router.seed.describe(None, ask)
-            except Unsupported:
-                raise Unsupported(f"{endpoints} does not support shards yet; upgrade all nodes") from None
+    # -- a cluster -----------------------------------------------------------------------------------------------------
+
+    async def describe(self, cluster: Shard) -> Description:
+        """Describe a cluster after a read round."""
+        options = {"timeout": self.timeout_s, "cluster": cluster.name, "follow_leader": False}
+        async with self.connect(endpoints_of(cluster), **options) as kv:
+            return await kv._router.seed.describe(None)
 
     async def change(self, cluster: Shard, action: str, **fields: object) -> dict[str, Any]:
         """Send a request of `service.shards.changes`."""
         async with self.connect(endpoints_of(cluster), timeout=self.timeout_s, cluster=cluster.name) as kv:
             return await kv.admin({"do": "shard", "action": action, **fields})
 
+    # -- the operator's addresses --------------------------------------------------------------------------------------
+
     async def at_endpoints(self, endpoints: str) -> list[Description]:
         """Describe each cluster that one of the endpoints belongs to, even without a leader."""
-        asked = [self.describe(str(address), Ask.DESCRIPTION) for address in parse_endpoints(endpoints)]
-        outcomes = await asyncio.gather(*asked, return_exceptions=True)
-        found = {each.cluster.name: each for each in outcomes if isinstance(each, Description)}
-        for outcome in outcomes:
-            if isinstance(outcome, BaseException) and not (found and isinstance(outcome, FastKVError)):
-                raise outcome
-        return list(found.values())
+        addresses, deadline = list(map(str, parse_endpoints(endpoints))), time.monotonic() + self.timeout_s
+        while True:
+            outcomes = (await self.describe_nodes(addresses)).values()
+            found: list[Description] = []
+            for node in [each for each in outcomes if isinstance(each, Description)]:
+                if not any(is_same_cluster(node.cluster, each.cluster) for each in found):
+                    found.append(node)
+            if found:
+                return found
+            errors = [each for each in outcomes if isinstance(each, FastKVError)]
+            if refusals := [each for each in errors if not isinstance(each, NotDone)]:
+                raise refusals[0]
+            if time.monotonic() >= deadline:
+                raise Unavailable("no node is reachable: " + "; ".join(map(str, errors)))
+            await asyncio.sleep(POLL_S)
+
+    async def identify(self, endpoints: str) -> Description:
+        """Describe the cluster at the endpoints after a read round. Raise ChangeRefused if they lead to several."""
+        found = await self.at_endpoints(endpoints)
+        if len(found) > 1:
+            names = " and ".join(repr(each.cluster.name) for each in found)
+            raise ChangeRefused(f"{endpoints} are nodes of clusters {names}: put commas only between those of one")
+        if not found[0].cluster.nodes:
+            raise Unavailable(f"{endpoints} has not joined its cluster yet")
+        return await self.describe(found[0].cluster)
 
     async def select(self, endpoints: str, name: str) -> Description:
         """Describe the shard with this name or, without one, the cluster at the endpoints."""
@@ -58,7 +93,7 @@ class Clusters(NamedTuple):
         if len(chosen) != 1:
             names = ", ".join(each.name for each in candidates) or "none; see `fastkv shard init`"
             raise ChangeRefused(f"pass --shard with the name of one shard: {names}")
-        return await self.describe(endpoints_of(chosen[0]))
+        return await self.describe(chosen[0])
 
     async def current_shards(self, endpoints: str) -> list[Shard]:
         """Return the shards as they describe themselves; none if the cluster is not sharded."""
@@ -71,3 +106,49 @@ class Clusters(NamedTuple):
         """Raise ChangeRefused if slots have moved since `current_shards` returned these."""
         if shards and [each.epoch for each in await self.current_shards(endpoints)] != [each.epoch for each in shards]:
             raise ChangeRefused("a shard has split meanwhile, so the result may lack keys; repeat the command")
+
+    # -- single nodes --------------------------------------------------------------------------------------------------
+
+    async def describe_nodes(self, addresses: Iterable[str], name: str = "") -> dict[str, Description | FastKVError]:
+        """Return what each node knows, or why it does not say. With a name, it must belong to that cluster."""
+        return await self._ask_nodes(addresses, name, bytes([Ask.DESCRIPTION]), Description.decode)
+
+    async def report_nodes(
+        self, addresses: Iterable[str], name: str, login_at: Shard | None = None
+    ) -> dict[str, NodeReport | FastKVError]:
+        """Return the report of each node of a cluster, or why there is none."""
+        request = bytes([Ask.NODE]) + (b"" if login_at is None else encode_claim("", login_at))
+        return await self._ask_nodes(addresses, name, request, NodeReport.decode)
+
+    async def _ask_nodes(
+        self, addresses: Iterable[str], name: str, request: bytes, decode: Callable[[bytes], T]
+    ) -> dict[str, T | FastKVError]:
+        async def ask(address: str) -> tuple[str, T | FastKVError]:
+            try:
+                return address, decode(await self._ask_node(address, name, request))
+            except FastKVError as error:
+                return address, error
+            except ValueError as error:
+                return address, ProtocolError(f"invalid response from {address}: {error}")
+
+        return dict(await asyncio.gather(*map(ask, addresses)))
+
+    async def _ask_node(self, address: str, name: str, request: bytes) -> bytes:
+        """Send a SHARD request once. A client would retry a node that is down until its timeout."""
+        unconnected = self.connect(address, cluster=name)
+        settings = replace(unconnected._cluster._settings, connect_timeout_s=self.timeout_s)
+        try:
+            connection = await Dialer(settings).open(Address.parse(address))
+        except OSError as error:
+            raise Unavailable(f"{address}: {error}") from None
+        try:
+            reply = await connection.request(Opcode.SHARD, request, asyncio.get_running_loop().time() + self.timeout_s)
+        except (ConnectionLostError, DeadlinePassedError):
+            raise Unavailable(f"{address}: no response") from None
+        finally:
+            connection.lose(ClientClosed())
+        if reply.status in (Status.UNKNOWN_OPCODE, Status.UNSUPPORTED, Status.INVALID_REQUEST):
+            raise Unsupported(f"{address} runs a release that is too old for this command; upgrade all nodes")
+        if reply.status != Status.OK:
+            raise error_from_reply(reply)
+        return reply.body

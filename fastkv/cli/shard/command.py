@@ -1,32 +1,26 @@
-"""`fastkv shard`: init, status, backup and restore."""
+"""`fastkv shard`, with `init` and `status`."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 import sys
-from functools import partial
-from itertools import count
-from pathlib import Path
 
 import click
 
-from fastkv.cli.options import NonEmptyPath, cluster_options, json_option, timeout_option, tls_options
+from fastkv.cli.options import cluster_options, json_option, timeout_option, tls_options
 from fastkv.cli.output import Exit, exit_on_error, format_size, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.cli.shard.backup import MANIFEST, backup, file_of
+from fastkv.cli.shard import init as steps
+from fastkv.cli.shard.backup import backup
 from fastkv.cli.shard.clusters import Clusters
-from fastkv.cli.shard.init import initialize
-from fastkv.cli.shard.options import deploy_options, print_shards, report, wait_option
-from fastkv.cli.shard.split import until_done
+from fastkv.cli.shard.options import print_shards, report, wait_option
+from fastkv.cli.shard.plan import Decisions
+from fastkv.cli.shard.restore import restore
 from fastkv.cli.shard.split_command import split
 from fastkv.cli.shard.status import survey
-from fastkv.cli.snapshot import exit_on_file_error
-from fastkv.errors import BadBackup
-from fastkv.shard_map import Shard, field
 
 
-@click.group(commands=[backup, split])
+@click.group(commands=[backup, restore, split])
 def shard() -> None:
     """Spread the keys over several clusters.
 
@@ -40,16 +34,30 @@ def shard() -> None:
 @shard.command()
 @click.argument("addresses", metavar="CLUSTER...", nargs=-1, required=True)
 @click.option("--undo", is_flag=True, help="Make the only shard, or a restored one, an ordinary cluster again.")
+@click.option(
+    "--destroyed", multiple=True, metavar="NAME",
+    help="A shard that is lost for good, so that a cluster with older data or none may take its slots. Repeatable.",
+)  # fmt: skip
+@click.option(
+    "--prefer", default="", metavar="NAME",
+    help="The shard that keeps the slots that another claims too. The other one deletes its keys of these slots.",
+)  # fmt: skip
+@wait_option(default=30.0)
 @tls_options
 @timeout_option
 @json_option
 @shard_scope(Scope.ALL)
-def init(addresses: tuple[str, ...], undo: bool, timeout_s: float, as_json: bool) -> None:
+def init(
+    addresses: tuple[str, ...], undo: bool, destroyed: tuple[str, ...], prefer: str, wait_s: float, timeout_s: float,
+    as_json: bool,
+) -> None:  # fmt: skip
     """Make clusters shards. Each CLUSTER is the address of one or more of its nodes, separated by commas.
 
     Empty clusters get equal shares of the slots, and the users and roles of the first. A cluster with keys must be the
     only one, unless each has followed a shard of a Redis Cluster, whose slots it then gets. After a restore, or if all
-    addresses of a shard have changed, list all shards again. Slots do not move.
+    addresses of a shard have changed, list all shards again. Running shards keep their slots and the newest users.
+
+    The command checks the settings and the health of each new node first, and ends once all nodes know all shards.
 
     \b
     Example:
@@ -57,14 +65,15 @@ def init(addresses: tuple[str, ...], undo: bool, timeout_s: float, as_json: bool
       fastkv shard init a1:9001
     """
     clusters = Clusters(timeout_s)
-    if undo and len(addresses) > 1:
-        raise click.UsageError("--undo takes one cluster, because shards never merge")
+    if undo and (len(addresses) > 1 or destroyed or prefer):
+        raise click.UsageError("--undo takes one cluster and no other shard's name, because shards never merge")
     with exit_on_error(as_json=as_json):
         if undo:
-            cluster = asyncio.run(clusters.describe(addresses[0])).cluster
-            asyncio.run(clusters.change(cluster, "undo"))
-            report(f"{cluster.name} is an ordinary cluster")
-        print_shards([] if undo else asyncio.run(initialize(clusters, addresses)), as_json)
+            report(f"{asyncio.run(steps.undo(clusters, addresses[0])).name} is an ordinary cluster")
+            print_shards([], as_json)
+            return
+        decisions = Decisions(frozenset(destroyed), prefer)
+        print_shards(asyncio.run(steps.initialize(clusters, addresses, decisions, wait_s, report)), as_json)
 
 
 @shard.command()
@@ -73,14 +82,16 @@ def init(addresses: tuple[str, ...], undo: bool, timeout_s: float, as_json: bool
 def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the slots, size and problems of each shard, and how to continue or cancel a split.
 
-    To see a standby, add it to --endpoints. Exit status: 0 all clusters have a leader, 4 one does not.
+    To see a standby, add it to --endpoints. Exit status: 0 all clusters have a leader, 4 one does not, 1 two shards
+    serve the same slots.
 
     \b
     Example:
       fastkv shard status --endpoints a1:9001
     """
     with exit_on_error(as_json=as_json):
-        rows = asyncio.run(survey(Clusters(timeout_s), endpoints))
+        found = asyncio.run(survey(Clusters(timeout_s), endpoints))
+    rows = [row.to_json() for row in found]
     if as_json:
         print_json({"shards": rows})
     else:
@@ -94,42 +105,6 @@ def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
         for row in rows:
             for text in filter(None, (*row["problems"], row["advice"])):
                 click.echo(f"{row['name']}: {text}")
+    if any(row.has_conflict for row in found):
+        sys.exit(Exit.FAILED)
     sys.exit(Exit.DONE if all(row["leader"] for row in rows) else Exit.UNREACHABLE)
-
-
-@shard.command()
-@click.argument("directory", type=NonEmptyPath(file_okay=False, exists=True))
-@click.argument("configs", metavar="CONFIG...", nargs=-1, required=True, type=NonEmptyPath(dir_okay=False))
-@click.option("--keep-name", is_flag=True, help="Reuse the old shards' names. Safe only if no old node is left.")
-@deploy_options
-@wait_option
-@tls_options
-@timeout_option
-@json_option
-@shard_scope(Scope.ALL)
-def restore(
-    directory: Path, configs: tuple[Path, ...], keep_name: bool, deploy: str | None, base_port: int | None,
-    wait_s: float, timeout_s: float, as_json: bool,
-) -> None:  # fmt: skip
-    """Restore all shards in DIRECTORY, start them, and initialize them. Pass one CONFIG for each, in slot order.
-
-    \b
-    Example:
-      fastkv shard restore backup-monday a2.yaml b2.yaml c2.yaml
-    """
-    from fastkv.cli.shard.deploy import NewCluster
-
-    with exit_on_file_error(as_json):
-        try:
-            manifest = json.loads((directory / MANIFEST).read_bytes())
-            names = [Shard.from_json(each).name for each in field(manifest, "shards", list)]
-        except (FileNotFoundError, ValueError) as error:
-            raise BadBackup(f"{directory} is not a complete result of `fastkv shard backup`: {error}") from None
-        if len(configs) != len(names):
-            raise click.UsageError(f"pass {len(names)} configurations, for {', '.join(names)}")
-        new, ports = list(map(NewCluster, configs)), count(base_port) if base_port else iter(())
-        for name, cluster in zip(names, new, strict=True):
-            report(f"starting {cluster.name} from the backup of {name}")
-            cluster.start(file_of(directory, name), ["--keep-name"] * keep_name, deploy, ports)
-        step = partial(initialize, Clusters(timeout_s), [cluster.endpoints for cluster in new])
-        print_shards(asyncio.run(until_done(step, wait_s, report)), as_json)

@@ -1,43 +1,74 @@
-"""`fastkv shard init`: decides which cluster gets which slots, and tells each of them."""
+"""`fastkv shard init`: checks the clusters, tells each its slots, and confirms that all nodes agree."""
 
 from __future__ import annotations
 
 import json
-import secrets
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from itertools import combinations
+from collections.abc import Sequence
+from functools import partial
 
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.shard.checks import check_joining, check_login, nodes_behind
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
-from fastkv.errors import ChangeRefused
-from fastkv.shard_map import (
-    MAX_SHARDS,
-    SLOT_COUNT,
-    Shard,
-    ShardRecord,
-    format_slots,
-    missing_slots,
-    parse_slots,
-    resolve,
-    slot_range,
-)
-from fastkv.wire.shards import ACTIVE, STANDBY, Description
-
-RUNNING = 1 << 62
-"""The epoch of a claim that no other may override."""
+from fastkv.cli.shard.plan import Decisions, Displaced, Plan, Step, claim_of, is_serving, plan
+from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed, until_done
+from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated
+from fastkv.shard_map import Shard, format_slots, parse_slots, resolve
+from fastkv.wire.shards import ACTIVE, CONCURRENT_CHANGE, STANDBY, Description
 
 
-async def initialize(clusters: Clusters, addresses: Sequence[str]) -> list[Shard]:
+async def initialize(
+    clusters: Clusters, addresses: Sequence[str], decisions: Decisions, wait_s: float, report: Report
+) -> list[Shard]:
     """Make the clusters at these addresses the shards of one deployment, and return them."""
-    found = [await clusters.describe(each) for each in addresses]
+    listed = [(await clusters.identify(each)).cluster for each in addresses]
+    planned, warnings = await until_done(partial(_prepare, clusters, listed, decisions), wait_s, report)
+    for text in warnings:
+        report(f"warning: {text}")
+    for number, step in enumerate(planned.steps):
+        try:
+            await until_done(partial(_commit, clusters, step), wait_s, report)
+        except FastKVError as error:
+            if number == 0:
+                raise
+            done = ", ".join(each.record.own.name for each in planned.steps[:number])
+            kind = OutcomeUnknown if isinstance(error, OutcomeUnknown) else ChangeRefused
+            raise kind(f"{error}. Only these clusters are initialized so far: {done}; repeat the command") from None
+        if step.lost_slots:
+            report(f"{step.record.own.name} deletes its keys of slots {format_slots(step.lost_slots)}")
+    shards = resolve(step.record.own for step in planned.steps)
+    await until_done(partial(_confirm, clusters, shards), wait_s, report)
+    return shards
+
+
+async def undo(clusters: Clusters, endpoints: str) -> Shard:
+    """Make the cluster at the endpoints an ordinary one, and return it."""
+    cluster = (await clusters.identify(endpoints)).cluster
+    await clusters.change(cluster, "undo")
+    if (await clusters.describe(cluster)).record is not None:
+        raise ChangeRefused(f"another command has made {cluster.name!r} a shard again")
+    return cluster
+
+
+# -- before ------------------------------------------------------------------------------------------------------------
+
+
+async def _prepare(clusters: Clusters, listed: list[Shard], decisions: Decisions) -> tuple[Plan, list[str]]:
+    """Return a plan that has passed all checks, and warnings."""
+    found = [await clusters.describe(each) for each in listed]
     new = [each.cluster for each in found if each.record is None and len(found) > 1]
     followed = {each.name: _followed_slots(clusters, each) for each in new if await _has_keys(clusters, each)}
-    records = plan(found, followed)
-    for each, record in zip(found, records, strict=True):
-        await clusters.change(each.cluster, "init", record=record.to_json(), if_version=each.version)
-    return resolve(record.own for record in records)
+    planned = plan(found, followed, decisions)
+    for displaced in planned.displaced:
+        await _require_gone(clusters, displaced, found)
+    serving = [each.cluster for each in found if is_serving(each)]
+    joining = [step.found.cluster for step in planned.steps if not is_serving(step.found)]
+    if len(found) == 1:
+        return planned, await check_login(clusters, found[0].cluster)
+    if not joining:
+        return planned, []
+    # After a disaster, a majority must be enough.
+    return planned, await check_joining(clusters, joining, serving, needs_all_nodes=len(new) == len(joining))
 
 
 async def _has_keys(clusters: Clusters, cluster: Shard) -> bool:
@@ -56,50 +87,70 @@ def _followed_slots(clusters: Clusters, cluster: Shard) -> int:
     return parse_slots(slots)
 
 
-def plan(found: Sequence[Description], followed: Mapping[str, int]) -> list[ShardRecord]:
-    """Return the new record of each cluster. Raise ChangeRefused if they do not fit together.
-
-    `followed` has the slots of the copies of a Redis Cluster. Their sweep deletes the import's state.
-    """
-    names = [each.cluster.name for each in found]
-    if len(set(names)) < len(names) or len(names) > MAX_SHARDS:
-        raise ChangeRefused(f"list up to {MAX_SHARDS} clusters once each, with distinct names, not {', '.join(names)}")
-    if standbys := [each.cluster.name for each in found if each.role == STANDBY]:
-        raise ChangeRefused(f"cluster {standbys[0]!r} is a standby: use `fastkv shard split finish`, or omit it")
-    old = {each.cluster.name: each.record for each in found if each.record is not None}
-    deployments = {record.deployment for record in old.values()} or {secrets.token_hex(8)}
-    if len(deployments) > 1:
-        raise ChangeRefused(f"clusters {', '.join(old)} were not initialized together, and shards never merge")
-    slots = _resolve_claims(found, followed) if old or followed else _equal_shares(names)
-    epoch = 1 + max((shard.epoch for record in old.values() for shard in (record.own, *record.others)), default=0)
-    first = next((name for name, record in old.items() if record.first == record.own.name), names[0])
-    shards = [replace(each.cluster, slots=slots[each.cluster.name], epoch=epoch) for each in found]
-    return [
-        ShardRecord(min(deployments), first, own, tuple(resolve(shards, own.slots)), sweeping=own.name in followed)
-        for own in shards
-    ]
+async def _require_gone(clusters: Clusters, displaced: Displaced, found: list[Description]) -> None:
+    """Raise ChangeRefused unless a shard may lose its slots, and NotYet while a listed shard can reach it."""
+    shard, running = displaced.shard, [each for each in found if each.role == ACTIVE]
+    if displaced.is_accepted and not running:
+        return      # a copy of all shards, which may run beside the original, and never contacts it
+    takes = f"{displaced.successor!r} would take slots of shard {shard.name!r}"
+    listed = {address for each in found for address in each.cluster.addresses}
+    unlisted = [address for address in shard.addresses if address not in listed]
+    for address, answer in (await clusters.describe_nodes(unlisted, shard.name)).items():
+        if _may_serve(answer):
+            raise ChangeRefused(f"{takes}, which still runs at {address}: list it too, or stop all its nodes for good")
+    if not displaced.is_accepted:
+        raise ChangeRefused(
+            f"{takes}, whose data is newer. List {shard.name!r} ({endpoints_of(shard)}), or a cluster restored from "
+            f"its own backup. If it is lost for good, pass --destroyed {shard.name}"
+        )
+    if unlisted == shard.addresses and shard.name not in {each.cluster.name for each in found if is_serving(each)}:
+        for each in running:
+            if shard.name in each.responding:
+                raise NotYet(f"{takes}, which {each.cluster.name!r} can still reach: stop all its nodes for good")
 
 
-def _equal_shares(names: Sequence[str]) -> dict[str, int]:
-    bounds = [SLOT_COUNT * number // len(names) for number in range(len(names) + 1)]
-    return {name: slot_range(bounds[number], bounds[number + 1] - 1) for number, name in enumerate(names)}
+def _may_serve(answer: Description | FastKVError) -> bool:
+    """Return whether a node that has the name of a shard serves slots, is about to, or does not say."""
+    if isinstance(answer, Description):
+        return is_serving(answer) or answer.role == STANDBY
+    return isinstance(answer, (Unauthenticated, PermissionDenied))
 
 
-def _resolve_claims(found: Sequence[Description], followed: Mapping[str, int]) -> dict[str, int]:
-    """Return the slots by name. A running shard keeps its own; among restored ones, the newer claim wins."""
-    promised = {shard.name: shard for each in found for shard in each.shards if shard.epoch == 1}
-    promised |= {name: Shard(name, slots, RUNNING) for name, slots in followed.items()}
-    claims = []
-    for each in found:
-        # An interrupted first run has not reached all clusters.
-        claim = each.record.own if each.record else promised.get(each.cluster.name, each.cluster)
-        claims.append(replace(claim, name=each.cluster.name, epoch=RUNNING if each.role == ACTIVE else claim.epoch))
-    for one, other in combinations(claims, 2):
-        if one.epoch == other.epoch and (shared := one.slots & other.slots):
-            raise ChangeRefused(f"{one.name!r} and {other.name!r} both have slots {format_slots(shared)}: omit one")
-    slots = {shard.name: shard.slots for shard in resolve(claims)}
-    if missing := missing_slots(claims):
-        raise ChangeRefused(f"no listed cluster has slots {format_slots(missing)}: list all shards")
-    if unused := [claim.name for claim in claims if claim.name not in slots]:
-        raise ChangeRefused(f"cluster {unused[0]!r} would get no slots: omit it, or add it with `fastkv shard split`")
-    return slots
+# -- the change, and after it ------------------------------------------------------------------------------------------
+
+
+async def _commit(clusters: Clusters, step: Step) -> None:
+    """Give a cluster its record, unless its slots have changed since the plan. Its list of the others may have."""
+    own, before = step.record.own, claim_of(step.found)
+    found = await clusters.describe(own)
+    now = claim_of(found)
+    if is_serving(found) and (now.slots, now.epoch) == (own.slots, own.epoch):
+        return      # the response to an earlier attempt was lost
+    if (found.role, now.slots, now.epoch) != (step.found.role, before.slots, before.epoch):
+        raise ChangeRefused(f"another command has changed cluster {own.name!r} meanwhile")
+    fields = {"record": step.record.to_json(), "if_version": found.version, "give_up": step.lost_slots != 0}
+    try:
+        await clusters.change(own, "init", **fields)
+    except ChangeRefused as error:
+        if str(error).endswith(CONCURRENT_CHANGE):
+            raise NotYet(str(error)) from None
+        raise
+
+
+async def _confirm(clusters: Clusters, shards: list[Shard]) -> None:
+    """Raise Unconfirmed until the nodes know these shards, can reach them, and have the same users."""
+    expected, users = {each.name: each.slots for each in shards}, set()
+
+    def describe_lag(found: Description) -> str:
+        users.add(found.users)
+        if found.role != ACTIVE or {each.name: each.slots for each in found.shards} != expected:
+            return "does not know these slots yet"
+        unreached = expected.keys() - {found.cluster.name, *found.responding}
+        if unreached and found.requires_auth is not None:       # an older release does not say
+            return f"cannot reach shard {min(unreached)!r}"
+        return ""
+
+    behind, silent = await nodes_behind(clusters, shards, describe_lag)
+    behind += [f"shard {name!r} has no leader" for name in silent]
+    if behind or len(users) > 1:
+        raise Unconfirmed(f"the shards are initialized, but {behind[0] if behind else 'their users differ'}")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import count
 from typing import Any
 
 import click
@@ -11,14 +13,14 @@ from fastkv.cli.options import Seconds
 from fastkv.cli.output import print_json
 from fastkv.shard_map import Shard
 
-wait_option = click.option(
-    "--wait", "wait_s", type=Seconds(min=0.1), default=600.0, show_default=True, metavar="SECONDS",
+wait_option = partial(
+    click.option, "--wait", "wait_s", type=Seconds(min=0.1), default=600.0, show_default=True, metavar="SECONDS",
     help="How long to wait for the clusters.",
 )  # fmt: skip
 
 
 def deploy_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of `deploy.NewCluster.start`."""
+    """Add the options of `deploy.Launch`."""
     deploy = click.option(
         "--deploy", metavar="COMMAND",
         help="A shell command that restores and starts one node elsewhere. It gets the backup on standard input, and "
@@ -30,6 +32,11 @@ def deploy_options(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Without --deploy, the Redis Cluster port of the first node. Others use the following ports.",
     )  # fmt: skip
     return deploy(port(command))
+
+
+def ports_from(base_port: int | None) -> Iterator[int]:
+    """Return the ports that --base-redis-cluster-port selects."""
+    return count(base_port) if base_port else iter(())
 
 
 def report(text: str) -> None:

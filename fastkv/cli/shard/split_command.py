@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from functools import partial
-from itertools import count
 from pathlib import Path
 
 import click
@@ -14,11 +14,14 @@ from fastkv.cli.output import exit_on_error, print_json
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard import split as steps
 from fastkv.cli.shard.backup import save
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
-from fastkv.cli.shard.options import deploy_options, print_shards, report, wait_option
+from fastkv.cli.shard.clusters import Clusters
+from fastkv.cli.shard.options import deploy_options, ports_from, print_shards, report, wait_option
 from fastkv.cli.shard.trial import confirm_first_split, yes_option
+from fastkv.cli.shard.waiting import until_done
 from fastkv.cli.snapshot import exit_on_file_error
-from fastkv.shard_map import Shard, Split, format_slots
+from fastkv.errors import ChangeRefused
+from fastkv.shard_map import Shard, format_slots, parse_slots
+from fastkv.wire.shards import STANDBY, Description
 
 shard_option = click.option("--shard", "name", default="", help="The shard. [default: the one at --endpoints]")
 slots_option = click.option("--slots", help="The slots to move, such as 0-99,512. [default: the upper half]")
@@ -41,14 +44,6 @@ def split() -> None:
     """
 
 
-async def _begin(clusters: Clusters, source: Shard, slots: str | None) -> Split:
-    await clusters.change(source, "begin", slots=slots)
-    record = (await clusters.describe(endpoints_of(source))).record
-    if record is None or record.split is None:
-        raise steps.NotYet("another command has ended the split")
-    return record.split
-
-
 @split.command()
 @click.option("--config", type=NonEmptyPath(dir_okay=False), required=True, help="The new cluster's configuration.")
 @shard_option
@@ -59,7 +54,7 @@ async def _begin(clusters: Clusters, source: Shard, slots: str | None) -> Split:
     help="Where to keep the backup until the split is done. [default: the current directory]",
 )  # fmt: skip
 @lag_option
-@wait_option
+@wait_option()
 @yes_option
 @cluster_options
 @shard_scope(Scope.ALL)
@@ -75,27 +70,50 @@ def run(
     Example:
       fastkv shard split run --shard a --config d.yaml --deploy 'ssh "$HOST" ./restore-and-start "$NODE" $FLAGS'
     """
-    from fastkv.cli.shard.deploy import NewCluster
+    from fastkv.cli.shard.deploy import Launch, NewCluster
 
-    clusters, until_done = Clusters(timeout_s), partial(steps.until_done, wait_s=wait_s, report=report)
+    clusters, wait = Clusters(timeout_s), partial(until_done, wait_s=wait_s, report=report)
     with exit_on_file_error(as_json):
-        new, source = NewCluster(config), asyncio.run(clusters.select(endpoints, name))
+        new, source = NewCluster(clusters, config), asyncio.run(clusters.select(endpoints, name))
         if new.name == source.cluster.name:
             raise click.UsageError(f"{config} names the source, {new.name!r}: give it another cluster.name")
         confirm_first_split(clusters, source, confirmed=yes)
         pattern = f"{source.record.deployment if source.record else ''}-{source.disks[0]}-{{}}.fkvbackup"
-        if new.name not in [shard.name for shard in source.shards]:
-            begun = asyncio.run(until_done(partial(_begin, clusters, source.cluster, slots)))
+        if existing := next((shard for shard in source.shards if shard.name == new.name), None):
+            _require_same_split(existing, new.addresses.values(), source, slots)
+        else:
+            begun = asyncio.run(wait(partial(steps.begin, clusters, source.cluster, slots)))
             report(f"splitting slots {format_slots(begun.slots)} off shard {source.cluster.name}")
-            if not (backup := directory / pattern.format(begun.index)).exists():        # all nodes need the same
-                save(source.cluster, backup)
-            report(f"starting standby {new.name} from {backup}")
-            new.start(backup, ["--standby"], deploy, count(base_port) if base_port else iter(()))
+            if not asyncio.run(new.replays(begun)):
+                if not (backup := directory / pattern.format(begun.index)).exists():        # all nodes need the same
+                    save(source.cluster, backup)
+                report(f"starting standby {new.name} from {backup}")
+                new.start(backup, Launch(["--standby"], deploy, ports_from(base_port)))
+                asyncio.run(wait(partial(new.prove, backup)))
         report(f"replaying the log on {new.name}")
-        shard = asyncio.run(until_done(steps.Finish(clusters, new.endpoints, max_lag_ms).step))
+        standby = existing or asyncio.run(wait(partial(clusters.identify, new.endpoints))).cluster
+        shard = asyncio.run(wait(steps.Finish(clusters, standby, source.cluster, max_lag_ms, report).step))
         for backup in directory.glob(pattern.format("*")):
             backup.unlink()
+    _print_new_shard(shard, as_json)
+
+
+def _require_same_split(existing: Shard, addresses: Iterable[str], source: Description, slots: str | None) -> None:
+    """Raise ChangeRefused unless the shard that a configuration names may be the result of this very command."""
+    try:
+        has_other_slots = slots is not None and parse_slots(slots) != existing.slots
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--slots") from None
+    has_other_split = source.split is not None and source.split.slots != existing.slots
+    if has_other_slots or has_other_split or set(existing.addresses).isdisjoint(addresses):
+        raise ChangeRefused(
+            f"shard {existing.name!r} already has slots {existing.slots_text}: give the standby another cluster.name"
+        )
+
+
+def _print_new_shard(shard: Shard, as_json: bool) -> None:
     print_shards([shard], as_json)
+    report("back up all shards now with `fastkv shard backup`: earlier backups do not know the new shard")
 
 
 @split.command()
@@ -118,7 +136,7 @@ def begin(name: str, slots: str | None, yes: bool, endpoints: str, timeout_s: fl
         found = asyncio.run(clusters.select(endpoints, name))
         confirm_first_split(clusters, found, confirmed=yes)
         source = found.cluster
-        moving = format_slots(asyncio.run(_begin(clusters, source, slots)).slots)
+        moving = format_slots(asyncio.run(steps.begin(clusters, source, slots)).slots)
     if as_json:
         print_json({"shard": source.name, "slots": moving})
     else:
@@ -127,31 +145,40 @@ def begin(name: str, slots: str | None, yes: bool, endpoints: str, timeout_s: fl
 
 @split.command()
 @click.argument("standby")
+@click.option(
+    "--source", metavar="ADDRESSES",
+    help="The source's addresses, if all of them have changed while the standby was down. [default: as it knows them]",
+)  # fmt: skip
 @lag_option
-@wait_option
+@wait_option()
 @tls_options
 @timeout_option
 @json_option
 @shard_scope(Scope.ALL)
-def finish(standby: str, max_lag_ms: int, wait_s: float, timeout_s: float, as_json: bool) -> None:
+def finish(standby: str, source: str | None, max_lag_ms: int, wait_s: float, timeout_s: float, as_json: bool) -> None:
     """Move the slots to the cluster at the addresses STANDBY, once it has caught up.
+
+    All its nodes must be healthy, and have the settings of the source.
 
     \b
     Example:
       fastkv shard split finish d1:9001
     """
-    step = steps.Finish(Clusters(timeout_s), standby, max_lag_ms).step
+    clusters = Clusters(timeout_s)
     with exit_on_error(as_json=as_json):
-        print_shards([asyncio.run(steps.until_done(step, wait_s, report))], as_json)
+        found = asyncio.run(until_done(partial(clusters.identify, standby), wait_s, report))
+        named = asyncio.run(clusters.identify(source)).cluster if source else None
+        step = steps.Finish(clusters, found.cluster, named, max_lag_ms, report).step
+        _print_new_shard(asyncio.run(until_done(step, wait_s, report)), as_json)
 
 
 @split.command()
 @shard_option
 @click.option(
     "--force", is_flag=True,
-    help="Take released slots back from a standby that is destroyed. Its writes are lost, and it must never restart.",
+    help="Take released slots back from a standby that is destroyed. Its writes are lost. Delete its data.",
 )  # fmt: skip
-@wait_option
+@wait_option()
 @cluster_options
 @shard_scope(Scope.ALL)
 def cancel(name: str, force: bool, wait_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None:
@@ -163,6 +190,9 @@ def cancel(name: str, force: bool, wait_s: float, endpoints: str, timeout_s: flo
     """
     clusters = Clusters(timeout_s)
     with exit_on_error(as_json=as_json):
-        source = asyncio.run(clusters.select(endpoints, name)).cluster
-        asyncio.run(steps.until_done(partial(steps.cancel, clusters, source, force=force), wait_s, report))
-        print_shards([asyncio.run(clusters.describe(endpoints_of(source))).cluster], as_json)
+        found = asyncio.run(clusters.select(endpoints, name))
+        cancelling = steps.Cancel(clusters, found.shards[0] if found.role == STANDBY else found.cluster, force=force)
+        source = asyncio.run(until_done(cancelling.step, wait_s, report))
+    if not cancelling.moving:
+        report(f"shard {source.name} has no split in progress, so nothing was done")
+    print_shards([source], as_json)

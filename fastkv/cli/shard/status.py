@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Any
 
 from fastkv.cli.node_status import fetch_statuses
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters, endpoints_of, is_same_cluster
+from fastkv.cli.shard.plan import claim_of, is_serving
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError, PermissionDenied
-from fastkv.shard_map import Shard, format_slots, parse_slots, resolve
-from fastkv.wire.shards import STANDBY
+from fastkv.shard_map import Shard, format_slots, resolve
+from fastkv.wire.shards import STANDBY, Description
 
 ADVICE = {
     "unsharded": "is not sharded; `fastkv shard init` makes it a shard",
@@ -25,42 +27,121 @@ ADVICE = {
     "sweeping": "serves its slots, and is deleting the keys of other shards. That ends by itself",
     "cancelled": "was the standby of a cancelled split. Stop its nodes, and delete their data",
     "restored": "was restored. Forward: `fastkv shard init` with all shards. Back: stop its nodes",
+    "retired": "was replaced. It keeps the keys of slots {claimed}, which may have writes that no other shard has",
     "unreachable": "does not serve its slots. Start a majority of its nodes, or restore it and run `fastkv shard init`",
 }
 
 
-async def survey(clusters: Clusters, endpoints: str) -> list[dict[str, Any]]:
-    """Describe all shards, and any other cluster among the endpoints."""
+@dataclass
+class Row:
+    """One cluster."""
+
+    shard: Shard
+    found: Description | None = None
+    """None if it is unreachable."""
+    fields: dict[str, Any] = field(default_factory=lambda: {"keys": None, "live_bytes": None})
+    problems: list[str] = field(default_factory=list)
+    advice: str = ""
+    has_conflict: bool = False
+
+    @property
+    def state(self) -> str:
+        """A key of ADVICE, or `serving`."""
+        return self.found.state if self.found else "unreachable"
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the row as JSON values."""
+        leader = self.found.leader if self.found else None
+        texts = {"problems": list(dict.fromkeys(self.problems)), "advice": self.advice}
+        return self.shard.to_json() | {"state": self.state, "leader": leader} | self.fields | texts
+
+
+async def survey(clusters: Clusters, endpoints: str) -> list[Row]:
+    """Describe all shards, those that claim their slots, and any other cluster among the endpoints."""
     found = await clusters.at_endpoints(endpoints)
-    listed = {shard.name: shard for shard in resolve(shard for each in found for shard in each.shards)}
-    listed |= {each.cluster.name: each.cluster for each in found}
-    rows = await asyncio.gather(*(_describe(clusters, shard) for shard in listed.values()))
-    for one, other in combinations([row for row in rows if row["state"] != "unreachable"], 2):
-        if shared := parse_slots(one["slots"]) & parse_slots(other["slots"]):
-            older, newer = sorted((one, other), key=lambda row: row["epoch"])
-            if older["state"] != "splitting":       # otherwise it has released them between the two requests
-                older["problems"].append(f"slots {format_slots(shared)} now belong to {newer['name']}: stop this shard")
+    listed = resolve(shard for each in found for shard in each.shards)
+    listed += _unlisted([each.cluster for each in found], listed)
+    rows = await asyncio.gather(*(_describe(clusters, shard) for shard in listed))
+    rivals = _unlisted([shard for row in rows if row.found for shard in row.found.conflicting], listed)
+    rows += await asyncio.gather(*(_describe(clusters, shard) for shard in rivals))
+    await _explain_conflicts(clusters, rows)
+    for row in rows:
+        if row.state == "retired":
+            row.advice += f". If those are not needed, stop its nodes. To serve them, {_advise_preferring(row, rows)}"
     return rows
 
 
-async def _describe(clusters: Clusters, shard: Shard) -> dict[str, Any]:
-    endpoints = endpoints_of(shard)
-    row: dict[str, Any] = shard.to_json() | {"state": "unreachable", "leader": None, "keys": None, "live_bytes": None}
-    problems, words = [], {"name": shard.name, "endpoints": endpoints}
+def _unlisted(clusters: list[Shard], listed: list[Shard]) -> list[Shard]:
+    """Return the clusters that are not listed yet, once each."""
+    unlisted: list[Shard] = []
+    for cluster in clusters:
+        if not any(is_same_cluster(cluster, each) for each in (*listed, *unlisted)):
+            unlisted.append(cluster)
+    return unlisted
+
+
+async def _describe(clusters: Clusters, shard: Shard) -> Row:
+    endpoints, row = endpoints_of(shard), Row(shard)
+    words = {"name": shard.name, "endpoints": endpoints}
     try:
-        found = await clusters.describe(endpoints)
-        row |= found.cluster.to_json() | {"state": found.state, "leader": found.leader}
+        found = await clusters.describe(shard)
+        row.shard, row.found = found.cluster, found
         if (record := found.record) is not None:
-            words |= {"source": record.own.name, "moving": format_slots(record.split.slots) if record.split else ""}
+            moving = format_slots(record.split.slots) if record.split else ""
+            words |= {"source": record.own.name, "moving": moving, "claimed": record.claim.slots_text}
         with suppress(PermissionDenied):        # the rest needs no permission
             async with clusters.connect(endpoints, timeout=clusters.timeout_s) as kv:
-                row["live_bytes"] = (await kv.admin({"do": "quotas"}))["cluster"]["live_bytes"]
+                row.fields["live_bytes"] = (await kv.admin({"do": "quotas"}))["cluster"]["live_bytes"]
             if found.role == STANDBY:
-                row["replay"] = await clusters.change(found.cluster, "progress")
+                row.fields["replay"] = await clusters.change(found.cluster, "progress")
     except FastKVError as error:
-        problems.append(str(error))
+        row.problems.append(str(error))
     for address, status in (await fetch_statuses(parse_endpoints(endpoints), min(clusters.timeout_s, 2))).items():
-        problems += [f"{address}: {status}"] if isinstance(status, FastKVError) else status["health"]["problems"]
-        if not isinstance(status, FastKVError) and status["is_leader"]:
-            row["keys"] = status["health"]["keys"]
-    return row | {"problems": list(dict.fromkeys(problems)), "advice": ADVICE.get(row["state"], "").format_map(words)}
+        row.problems += [f"{address}: {status}"] if isinstance(status, FastKVError) else status["health"]["problems"]
+        if not isinstance(status, FastKVError) and status["is_leader"] and row.found is not None:
+            row.fields["keys"] = status["health"]["keys"]
+    row.advice = ADVICE.get(row.state, "").format_map(words)
+    return row
+
+
+async def _explain_conflicts(clusters: Clusters, rows: list[Row]) -> None:
+    for pair in combinations([row for row in rows if row.found is not None and is_serving(row.found)], 2):
+        if not pair[0].shard.slots & pair[1].shard.slots:
+            continue
+        # A split may have ended between the two requests.
+        one, other = [(await clusters.describe(row.shard)).cluster for row in pair]
+        if not (shared := one.slots & other.slots):
+            continue
+        original, copy = sorted(pair, key=_restored_last)
+        text = f"{original.shard.name} and {copy.shard.name} both serve slots {format_slots(shared)}"
+        if copy.found is not None and copy.found.record is not None and copy.found.record.restored_from:
+            text += f"; {copy.shard.name} was restored from a backup of {copy.found.record.restored_from}"
+        advice = f"Stop the clients. To keep the keys of {original.shard.name}, {_advise_preferring(original, rows)}"
+        for row in pair:
+            row.problems.append(text)
+            row.advice, row.has_conflict = f"shares slots with another shard. {advice}", True
+
+
+def _restored_last(row: Row) -> tuple[bool, int]:
+    """Order two rivals by which has more likely the older writes too. A restore has the higher epoch, but less data."""
+    record = row.found.record if row.found else None
+    return record is not None and bool(record.restored_from), row.shard.epoch
+
+
+def _advise_preferring(winner: Row, rows: list[Row]) -> str:
+    """Return the commands that give a shard all slots that it claims, and first save the keys that this deletes."""
+    assert winner.found is not None
+    slots, steps, listed, flags = claim_of(winner.found).slots, [], [winner], []
+    for row in rows:
+        if row is winner or not row.shard.slots:
+            continue
+        name = row.shard.name
+        if row.shard.slots & slots:
+            steps.append(f"run `fastkv snapshot save {name}.fkvbackup --endpoints {endpoints_of(row.shard)}`")
+        if row.shard.slots & ~slots:
+            listed.append(row)
+        else:
+            steps.append(f"stop the nodes of {name}")
+            flags.append(f"--destroyed {name}")
+    arguments = [*(endpoints_of(row.shard) for row in listed), f"--prefer {winner.shard.name}", *flags]
+    return ", then ".join([*steps, f"run `fastkv shard init {' '.join(arguments)}`"])

@@ -1,0 +1,45 @@
+"""Repeats a step of a shard command until the clusters are ready for it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown
+
+T = TypeVar("T")
+Report = Callable[[str], None]
+"""Prints progress and warnings."""
+
+POLL_S = 0.1
+
+
+class NotYet(NotDone):
+    """A step waits for the clusters, and has changed nothing."""
+
+
+class Unconfirmed(OutcomeUnknown):
+    """A step has made its change, and waits for the result."""
+
+
+async def until_done(step: Callable[[], Awaitable[T]], wait_s: float, report: Report) -> T:
+    """Repeat a step through failovers, and report the reason every few seconds.
+
+    After `wait_s`, raise OutcomeUnknown if the step may yet take effect, and ChangeRefused otherwise.
+    """
+    deadline, report_at = time.monotonic() + wait_s, time.monotonic() + 2
+    may_take_effect = False
+    while True:
+        try:
+            return await step()
+        except (NotDone, OutcomeUnknown) as error:
+            may_take_effect |= isinstance(error, OutcomeUnknown)
+            if time.monotonic() >= deadline:
+                text = f"timed out after {wait_s:g} s: {error}; see `fastkv shard status`, and repeat the command"
+                raise (OutcomeUnknown if may_take_effect else ChangeRefused)(text) from None
+            if time.monotonic() >= report_at:
+                report(f"waiting: {error}")
+                report_at = time.monotonic() + 5
+        await asyncio.sleep(POLL_S)

@@ -1,0 +1,98 @@
+"""The newest users win, whichever shard is down or restored."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+import fastkv
+from tests.framework.clients import PASSWORD, Login, binary_client
+from tests.framework.cluster import eventually
+from tests.framework.security import add_user
+from tests.shards.deployment import Deployment
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def deployment(tmp_path):
+    with Deployment(tmp_path, secure=True) as made:
+        yield made
+
+
+def users(cluster):
+    return set(cluster.leader().request("GET", "/cluster/access")[1]["users"])
+
+
+def can_log_in(cluster, name):
+    try:
+        with binary_client(cluster.leader(), Login(name, PASSWORD)) as kv:
+            return bool(kv.status())
+    except fastkv.Unauthenticated:
+        return False
+
+
+def test_access_is_revoked_while_the_first_shard_is_down_and_after_its_restore(deployment):
+    a, b = deployment.start(a=1, b=1)
+    for name in "removed", "revoked":
+        add_user(b, name, "admin", password=PASSWORD)
+    assert users(a) == {"admin", "removed", "revoked"}
+    backup = deployment.save(a)
+    deployment.run("user", "remove", "removed")
+    deployment.run("user", "set", "new", "--role", "admin")
+    assert users(b) == {"admin", "new", "revoked"}
+
+    a.close()
+    result = deployment.attempt("user", "remove", "revoked", "--json", "--timeout", 30)
+    assert (result.exit_code, json.loads(result.stdout)["unreached"]) == (1, ["a"])
+    assert not can_log_in(b, "revoked")
+
+    (a2 := deployment.restore(backup, deployment.add("a2"))).start()
+    deployment.run("user", "set", "operator", "--endpoints", a2.endpoints)
+    deployment.run("shard", "init", a2.endpoints, b.endpoints)
+    assert users(a2) == users(b) == {"admin", "new", "operator"}
+    assert not can_log_in(a2, "removed")
+
+
+@pytest.mark.long
+def test_shards_that_were_changed_apart_merge_their_changes(deployment):
+    a, b = deployment.start(a=3, b=1)
+    add_user(a, "bob", "admin", password=PASSWORD)
+    b.close()
+    for name in "bob", "carol":
+        refusal = deployment.refusal("user", "set", name, "--role", "admin", "--timeout", 30)
+        assert "the change is done, but has not reached these shards: b" in refusal
+    a.close()
+    b.start()
+    deployment.refusal("user", "remove", "bob", "--timeout", 30)
+    a.start()
+    eventually(lambda: users(a) == users(b) == {"admin", "carol"})
+    follower = a.followers()[0]
+    body, headers = json.dumps({"remove": "user", "name": "carol"}).encode(), {"Content-Type": "application/json"}
+    eventually(lambda: not follower.metric("shards_unreachable"))
+    assert follower.request("POST", "/cluster/access", body, headers) == (200, {"unreached": []})
+    assert users(b) == {"admin"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol_version", [10, 11])
+def test_a_shard_that_is_restored_from_the_first_one_s_backup_brings_no_old_users(tmp_path, protocol_version):
+    with Deployment(tmp_path, secure=True, settings={"cluster": {"protocol_version": protocol_version}}) as deployment:
+        (a,) = deployment.start(a=1)
+        add_user(a, "removed", "admin", password=PASSWORD)
+        before, d = deployment.save(a), deployment.split(a, deployment.add("d"))
+        after = deployment.save(a)
+        deployment.run("user", "remove", "removed")
+        deployment.run("user", "set", "new")
+
+        d.close()
+        (d2 := deployment.restore(before, deployment.add("d2"))).start()
+        deployment.run("shard", "init", d2.endpoints, a.endpoints, "--destroyed", "d")
+        assert users(a) == users(d2) == {"admin", "new"}
+
+        a.close()
+        (a2 := deployment.restore(after, deployment.add("a2"))).start()
+        deployment.run("shard", "init", a2.endpoints, d2.endpoints)
+        deployment.run("user", "set", "newest", "--endpoints", d2.endpoints)
+        assert users(a2) == users(d2) == {"admin", "new", "newest"}
