@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup
+from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, send_report
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, StorageError, Unsupported, WrongCluster
@@ -120,7 +120,7 @@ class BackupRun:
             return job
         request = {"do": "backup_claim", "run": f"{run} {self._destination.locate('')}", "by": job}
         async with self._clusters.connect(endpoints_of(shard), timeout=self._clusters.timeout_s) as kv:
-            return str((await kv.admin(request))["by"])
+            return str((await send_report(kv, request))["by"])
 
     def save(self) -> None:
         """Save each shard that can be saved. Without `failures`, raises BadBackup unless the set is complete."""
