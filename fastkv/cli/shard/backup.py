@@ -5,39 +5,35 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
+from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, report_backup
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, cluster_options
 from fastkv.cli.output import exit_status_for, fail, print_json
 from fastkv.cli.scope import Scope, shard_scope
+from fastkv.cli.shard.backup_run import BackupRun, describe_endpoints
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.cli.snapshot import USE_DIRECTORY, exit_on_file_error, lower_priority, print_saved, warn_if_unverified
 from fastkv.errors import BackupExists, BadBackup, ChangeRefused, FastKVError
+from fastkv.offline.backup_files import receive_backup, store_backup
+from fastkv.offline.backup_sets import MANIFEST as MANIFEST
+from fastkv.offline.backup_sets import file_name, new_set_name
+from fastkv.offline.destinations import Destination, Directory, Remote
+from fastkv.offline.retention import apply_to_file, apply_to_set
 from fastkv.shard_map import Shard
-
-if TYPE_CHECKING:
-    from fastkv.cli.shard.backup_run import BackupRun
-    from fastkv.offline.destinations import Destination
-
-MANIFEST = "shards.json"
 
 
 def save(shard: Shard, file: Path) -> dict[str, Any]:
     """Save and verify a backup, and describe it. It does not count as the shard's last backup."""
-    from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup
-    from fastkv.offline.backup_files import receive_backup
-
     receive = partial(receive_backup, directory=file.parent, name=lambda _: file, progress=lambda *_: None)
     return fetch_backup(endpoints_of(shard), shard.name, False, BACKUP_TIMEOUT_S, receive)
 
 
 def file_of(directory: Path, name: str) -> Path:
     """Return the path of a shard's backup in a result of `fastkv shard backup`."""
-    from fastkv.offline.backup_sets import file_name
-
     return directory / file_name(name)
 
 
@@ -104,9 +100,6 @@ def backup(
       fastkv shard backup --directory /backup --keep 14
       fastkv shard backup --remote s3:backups/shop --keep 14
     """
-    from fastkv.cli.shard.backup_run import BackupRun, describe_endpoints
-    from fastkv.offline.backup_sets import new_set_name
-
     if (keep and new_directory) or (archive and not keep):
         raise click.UsageError("--keep requires --directory or --remote, and --archive requires --keep")
     if run_id and not cluster:
@@ -135,8 +128,6 @@ def backup(
 
 def _open_destination(new_directory: Path | None, directory: Path | None, remote: str | None) -> Destination:
     """Check the destination before any node does work for it."""
-    from fastkv.offline.destinations import Directory, Remote
-
     if sum(each is not None for each in (new_directory, directory, remote)) != 1:
         raise click.UsageError("pass exactly one of DIRECTORY, --directory and --remote")
     if new_directory is not None:
@@ -155,10 +146,6 @@ def _open_destination(new_directory: Path | None, directory: Path | None, remote
 
 def _save_cluster(endpoints: str, cluster: str, destination: Destination, retention: _Retention) -> dict[str, Any]:
     """Back up a cluster that is not sharded."""
-    from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, report_backup
-    from fastkv.offline.backup_files import store_backup
-    from fastkv.offline.retention import apply_to_file
-
     received = fetch_backup(endpoints, cluster, False, BACKUP_TIMEOUT_S, partial(store_backup, destination=destination))
     saved = received.described
     if saved.get("partial"):
@@ -187,9 +174,6 @@ def _print_skipped(job: str, as_json: bool) -> None:
 
 def _save_shards(run: BackupRun, destination: Destination, retention: _Retention, as_json: bool) -> None:
     """Back up what can be backed up, print it, and exit with an error unless that is everything."""
-    from fastkv.cli.backup_source import report_backup
-    from fastkv.offline.retention import apply_to_set
-
     run.save()
     stored = run.stored
     for each in stored.shards:
