@@ -16,8 +16,8 @@ UNSHARDED, ACTIVE, STANDBY, RESTORED = "unsharded", "active", "standby", "restor
 START_AGAIN = "run `fastkv shard split cancel`, delete the standby's data, and split again"
 UNUSED = "its source has cancelled the split, or has chosen another standby; stop its nodes and delete their data"
 """How the problems of a standby end if waiting does not help."""
-CONCURRENT_CHANGE = "has changed concurrently; nothing was done, so retry"
-"""How a refusal ends if the record is no longer the one that the change was made for."""
+RETRY = "nothing was done, so retry"
+"""How a refusal ends if the record or the users have changed since the request was made."""
 
 _ENTRIES = struct.Struct("<QQQQI")
 _MESSAGE = struct.Struct("<II")

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from fastkv.cli.client_factory import async_client
-from fastkv.cli.shard.waiting import POLL_S
+from fastkv.cli.shard.waiting import POLL_S, NotYet
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.dialer import Dialer
@@ -18,7 +18,7 @@ from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, De
 from fastkv.codec import Opcode, Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported
 from fastkv.shard_map import Shard, resolve
-from fastkv.wire.shards import Ask, Description, NodeReport, encode_claim
+from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, encode_claim
 
 T = TypeVar("T")
 
@@ -44,14 +44,21 @@ class Clusters(NamedTuple):
 
     async def describe(self, cluster: Shard) -> Description:
         """Describe a cluster after a read round."""
+        if not cluster.nodes:
+            raise Unavailable(f"the node has not joined cluster {cluster.name!r} yet")
         options = {"timeout": self.timeout_s, "cluster": cluster.name, "follow_leader": False}
         async with self.connect(endpoints_of(cluster), **options) as kv:
             return await kv._router.seed.describe(None)
 
     async def change(self, cluster: Shard, action: str, **fields: object) -> dict[str, Any]:
-        """Send a request of `service.shards.changes`."""
+        """Send a request of `service.shards.changes`. Raise NotYet if it has met another change, such as a duty's."""
         async with self.connect(endpoints_of(cluster), timeout=self.timeout_s, cluster=cluster.name) as kv:
-            return await kv.admin({"do": "shard", "action": action, **fields})
+            try:
+                return await kv.admin({"do": "shard", "action": action, **fields})
+            except ChangeRefused as error:
+                if str(error).endswith(RETRY):
+                    raise NotYet(str(error)) from None
+                raise
 
     # -- the operator's addresses --------------------------------------------------------------------------------------
 
@@ -79,8 +86,6 @@ class Clusters(NamedTuple):
         if len(found) > 1:
             names = " and ".join(repr(each.cluster.name) for each in found)
             raise ChangeRefused(f"{endpoints} are nodes of clusters {names}: put commas only between those of one")
-        if not found[0].cluster.nodes:
-            raise Unavailable(f"{endpoints} has not joined its cluster yet")
         return await self.describe(found[0].cluster)
 
     async def select(self, endpoints: str, name: str) -> Description:

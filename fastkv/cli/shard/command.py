@@ -69,7 +69,8 @@ def init(
         raise click.UsageError("--undo takes one cluster and no other shard's name, because shards never merge")
     with exit_on_error(as_json=as_json):
         if undo:
-            report(f"{asyncio.run(steps.undo(clusters, addresses[0])).name} is an ordinary cluster")
+            cluster = asyncio.run(steps.undo(clusters, addresses[0], wait_s, report))
+            report(f"{cluster.name} is an ordinary cluster")
             print_shards([], as_json)
             return
         decisions = Decisions(frozenset(destroyed), prefer)

@@ -14,7 +14,7 @@ from fastkv.cli.shard.plan import Decisions, Displaced, Plan, Step, claim_of, is
 from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed, until_done
 from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated
 from fastkv.shard_map import Shard, format_slots, parse_slots, resolve
-from fastkv.wire.shards import ACTIVE, CONCURRENT_CHANGE, STANDBY, Description
+from fastkv.wire.shards import ACTIVE, STANDBY, Description
 
 
 async def initialize(
@@ -41,10 +41,10 @@ async def initialize(
     return shards
 
 
-async def undo(clusters: Clusters, endpoints: str) -> Shard:
+async def undo(clusters: Clusters, endpoints: str, wait_s: float, report: Report) -> Shard:
     """Make the cluster at the endpoints an ordinary one, and return it."""
     cluster = (await clusters.identify(endpoints)).cluster
-    await clusters.change(cluster, "undo")
+    await until_done(partial(clusters.change, cluster, "undo"), wait_s, report)
     if (await clusters.describe(cluster)).record is not None:
         raise ChangeRefused(f"another command has made {cluster.name!r} a shard again")
     return cluster
@@ -129,12 +129,7 @@ async def _commit(clusters: Clusters, step: Step) -> None:
     if (found.role, now.slots, now.epoch) != (step.found.role, before.slots, before.epoch):
         raise ChangeRefused(f"another command has changed cluster {own.name!r} meanwhile")
     fields = {"record": step.record.to_json(), "if_version": found.version, "give_up": step.lost_slots != 0}
-    try:
-        await clusters.change(own, "init", **fields)
-    except ChangeRefused as error:
-        if str(error).endswith(CONCURRENT_CHANGE):
-            raise NotYet(str(error)) from None
-        raise
+    await clusters.change(own, "init", **fields)
 
 
 async def _confirm(clusters: Clusters, shards: list[Shard]) -> None:

@@ -167,14 +167,8 @@ class Cancel:
         if record.released:
             await self._cancel_release(found, record)
         else:
-            await self._cancel_unreleased()
-        raise Unconfirmed(f"shard {name!r} has yet to take slots {format_slots(self.moving)} back")
-
-    async def _cancel_unreleased(self) -> None:
-        try:
             await self._clusters.change(self._source, "cancel")
-        except ChangeRefused as error:      # the record has changed meanwhile
-            raise NotYet(str(error)) from None
+        raise Unconfirmed(f"shard {name!r} has yet to take slots {format_slots(self.moving)} back")
 
     async def _cancel_release(self, source: Description, record: ShardRecord) -> None:
         standby = next(shard for shard in record.others if shard.slots & record.released)
@@ -188,7 +182,7 @@ class Cancel:
             if any(each.role == STANDBY for each in alive):
                 try:
                     await self._clusters.change(standby, "cancel")
-                except (NotDone, ChangeRefused) as error:
+                except NotDone as error:
                     raise NotYet(f"{must_confirm} and all its nodes are stopped: {error}") from None
             return
         errors = [each for each in answers.values() if not isinstance(each, (Description, NotDone, WrongCluster))]

@@ -136,7 +136,8 @@ def begin(name: str, slots: str | None, yes: bool, endpoints: str, timeout_s: fl
         found = asyncio.run(clusters.select(endpoints, name))
         confirm_first_split(clusters, found, confirmed=yes)
         source = found.cluster
-        moving = format_slots(asyncio.run(steps.begin(clusters, source, slots)).slots)
+        begun = asyncio.run(until_done(partial(steps.begin, clusters, source, slots), timeout_s, report))
+        moving = format_slots(begun.slots)
     if as_json:
         print_json({"shard": source.name, "slots": moving})
     else:

@@ -41,7 +41,7 @@ from fastkv.shard_map import (
     resolve,
     upper_half,
 )
-from fastkv.wire.shards import ACTIVE, CONCURRENT_CHANGE, STANDBY, Ask, Description
+from fastkv.wire.shards import ACTIVE, RETRY, STANDBY, Ask, Description
 
 Request = Mapping[str, Any]
 
@@ -95,7 +95,7 @@ class Changes:
         if record.own.name != local.name or missing_slots(shards) or len(shards) > MAX_SHARDS:
             raise ValueError(f"the record must be for {local.name!r}, and have all slots in up to {MAX_SHARDS} shards")
         if field(request, "if_version", int) != (slots.version if slots else 0):
-            raise self._refusal(CONCURRENT_CHANGE)
+            raise self._refusal(f"has changed concurrently; {RETRY}")
         if slots is None:
             self._check_shardable(given)
             return replace(record, sweeping=given.sweeping)

@@ -18,7 +18,7 @@ from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, error_for
 from fastkv.node import Node
 from fastkv.shard_map import Endpoints, Shard, ShardRecord
-from fastkv.wire.shards import ACTIVE, CONCURRENT_CHANGE, RESTORED, STANDBY, UNSHARDED
+from fastkv.wire.shards import ACTIVE, RESTORED, RETRY, STANDBY, UNSHARDED
 
 T = TypeVar("T")
 
@@ -73,6 +73,6 @@ class LocalShard:
     async def _propose(self, begin: Callable[[Callable[[int], None]], None]) -> None:
         status = self.node.ingress.refuse_writes or await result_of(begin)
         if status == Status.CHANGE_REFUSED:
-            raise ChangeRefused(f"cluster {self.name!r} {CONCURRENT_CHANGE}")
+            raise ChangeRefused(f"cluster {self.name!r} has changed concurrently; {RETRY}")
         if status != Status.OK:
             raise error_for(status, status_message(status).decode())
