@@ -6,6 +6,7 @@ import asyncio
 import ssl
 from dataclasses import dataclass
 
+from fastkv._core.codes import Status
 from fastkv.client.addresses import Address
 from fastkv.client.cluster import Cluster
 from fastkv.client.retry import RetryState
@@ -18,6 +19,7 @@ from fastkv.net.certificates import PEER_SERVER_NAME, is_any_node
 from fastkv.net.tls import NodeTls
 from fastkv.service.cross_shard.access import Frame
 from fastkv.service.cross_shard.identity import Identity
+from fastkv.service.principal import Caller
 from fastkv.service.shards.remote import TIMEOUT_S
 from fastkv.shard_map import Shard
 
@@ -45,9 +47,15 @@ class _PeerTls(ClientTls):
             raise ConnectionError(f"its certificate is not that of a node of shard {self._shard!r}")
 
 
+_RouteKey = tuple[str, Caller | None, bytes]
+"""The shard, the user and the credentials. A user that is removed and created again has another `Caller`."""
+
+
 @dataclass(slots=True, eq=False)
 class _Route:
     cluster: Cluster
+    was_denied: bool = False
+    """Whether the shard may have revoked the connection's user, which only a new connection could undo."""
     requests: int = 0
     idle_timer: asyncio.TimerHandle | None = None
 
@@ -59,17 +67,17 @@ class ShardForwarder:
         self._config = config
         self._encryption = encryption
         self._client_tls: ClientTls | None = None
-        self._routes: dict[tuple[Identity, str], _Route] = {}
+        self._routes: dict[_RouteKey, _Route] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
     async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
         """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
-        key = identity, shard.name
+        key = shard.name, identity.caller if identity.is_user else None, identity.forwarded_credentials
         tls = None if key in self._routes else await self._tls_for(identity, shard)
         if self._is_closed:
             raise Unavailable("this node is shutting down")
-        route = self._routes.get(key) or self._open(identity, shard, tls)
+        route = self._routes.get(key) or self._open(key, tls)
         route.cluster.endpoints = list(map(Address.parse, shard.addresses))
         route.requests += 1
         if route.idle_timer is not None:
@@ -78,12 +86,14 @@ class ShardForwarder:
         try:
             deadline = route.cluster.deadline(None)
             reply = await route.cluster.request_with_retries(deadline, frame.opcode, frame.body, retry, db=frame.db)
+            route.was_denied |= reply.status == Status.PERMISSION_DENIED
         except ClientClosed:
             raise Unavailable("this node is shutting down") from None
         finally:
             route.requests -= 1
             if not route.requests and not self._is_closed:
-                route.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._drop, key)
+                idle_s = 0 if route.was_denied else IDLE_S
+                route.idle_timer = asyncio.get_running_loop().call_later(idle_s, self._drop, key)
         return reply.status, reply.flags, reply.body
 
     async def _tls_for(self, identity: Identity, shard: Shard) -> ClientTls | None:
@@ -103,23 +113,24 @@ class ShardForwarder:
                 raise Unavailable(f"this node cannot load its certificate: {error}") from None
         return self._client_tls
 
-    def _open(self, identity: Identity, shard: Shard, tls: ClientTls | None) -> _Route:
+    def _open(self, key: _RouteKey, tls: ClientTls | None) -> _Route:
+        shard, _, credentials = key
         if len(self._routes) >= MAX_ROUTES:
-            idle = next((key for key, route in self._routes.items() if not route.requests), None)
+            idle = next((other for other, route in self._routes.items() if not route.requests), None)
             if idle is None:
                 raise Overloaded("too many users have requests to other shards in flight on this node; retry")
             self._drop(idle)
         settings = Settings(
             timeout_s=self._config.limits.request_timeout_ms / 1000,
             connect_timeout_s=TIMEOUT_S,
-            cluster=shard.name,
-            credentials=identity.forwarded_credentials,
+            cluster=shard,
+            credentials=credentials,
             tls=tls,
         )
-        route = self._routes[identity, shard.name] = _Route(Cluster([], settings))
+        route = self._routes[key] = _Route(Cluster([], settings))
         return route
 
-    def _drop(self, key: tuple[Identity, str]) -> None:
+    def _drop(self, key: _RouteKey) -> None:
         route = self._routes.pop(key)
         if route.idle_timer is not None:
             route.idle_timer.cancel()

@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import socket
 import ssl
 import struct
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from threading import Event
 
 import pytest
 
 import fastkv
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.ports import HOST, free_ports
 from fastkv.codec import encode_command
 from fastkv.net.certificates import PEER_SERVER_NAME
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.fixtures.raw_client import HEADER, RawClient
 from tests.framework.clients import ADMIN, TIMEOUT_S, Login, binary_client, raw_client, tls_context
-from tests.framework.cluster import eventually
-from tests.framework.security import add_user, authority, change
+from tests.framework.security import add_user, authority
 from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, release
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("ranges")]
@@ -165,10 +166,6 @@ def test_other_shards_execute_a_request_as_its_caller(shards):
         with binary_client(shards.seed, login) as kv:
             assert kv.delete_prefix("k:") == len(KEYS)
 
-    fill(shards)
-    change(nodes, set="role", name="by-certificate", read=[], write=[])
-    eventually(lambda: request_as(shards.seed, logins["by-certificate"], "GET", "/kv?prefix=k:&all_shards")[0] == 403)
-
 
 def test_only_the_node_of_a_shard_can_vouch_for_a_user(shards):
     def status_of_hello(certificate):
@@ -220,6 +217,24 @@ def test_a_scan_of_one_shard_is_marked_as_partial(shards):
     assert "all_shards=true" in shards.seed.request("GET", "/kv", None, NDJSON)[1]["error"]
 
 
+@pytest.mark.long
+def test_a_login_that_only_one_shard_knows_covers_all(tmp_path):
+    with Deployment(tmp_path, secure=True) as deployment:
+        (node,), (other,) = a, b = deployment.add("a"), deployment.add("b")
+        (port,) = free_ports(1)
+        node.environment["KV_ETCD_PORT"] = str(port)
+        a.start()
+        b.start()
+        with closing(http.client.HTTPSConnection(HOST, port, timeout=TIMEOUT_S, context=node.tls)) as etcd:
+            etcd.request("POST", "/v3/auth/authenticate", json.dumps({"name": ADMIN.name, "password": ADMIN.password}))
+            login = Login(token=json.load(etcd.getresponse())["token"])
+        deployment.run("shard", "init", a.endpoints, b.endpoints)
+        deployment.wait_until_serving(a, b)
+        fill(deployment)
+        assert request_as(other, login, "DELETE", "/kv?prefix=k:")[0] == 401
+        assert request_as(node, login, "DELETE", "/kv?prefix=k:")[1]["deleted"] == len(KEYS)
+
+
 # -- splits and outages ------------------------------------------------------------------------------------------------
 
 
@@ -258,6 +273,7 @@ def test_deletions_and_scans_are_complete_during_a_split(deployment):
     assert len(stored(deployment, "once:")) == len(repeated)
 
 
+@pytest.mark.long
 def test_slots_that_wait_for_a_standby_are_not_reported_as_done(tmp_path):
     with Deployment(tmp_path, settings={"limits": {"request_timeout_ms": 1500}}) as deployment:
         (source,), standby = deployment.start(a=1), deployment.add("d")

@@ -70,7 +70,7 @@ class Coverage(Generic[T]):
     def _owners(self) -> list[Shard]:
         local = self._shards.local
         own = Shard(local.name, ALL_SLOTS) if local.slots is None or local.role == RESTORED else local.describe()[0]
-        return resolve([*self._learned.values(), own, *self._shards.topology.others])
+        return resolve([own, *self._shards.topology.others, *self._learned.values()])
 
     def _pending_slots(self) -> int:
         """Return the slots that are not covered, except those of the shards that have failed."""
