@@ -26,6 +26,7 @@ from fastkv.shard_map import Shard
 MAX_ROUTES = 256
 """The pairs of an identity and a shard that have a connection."""
 IDLE_S = 30.0
+VOUCHING_HINT = "with a certificate or a login, all shards need release 0.6 and a common CA for their nodes"
 
 
 class _PeerTls(ClientTls):
@@ -89,6 +90,8 @@ class ShardForwarder:
             route.was_denied |= reply.status == Status.PERMISSION_DENIED
         except ClientClosed:
             raise Unavailable("this node is shutting down") from None
+        except Unauthenticated as error:
+            raise Unauthenticated(f"{error}; {VOUCHING_HINT}" if identity.needs_vouching else str(error)) from None
         finally:
             route.requests -= 1
             if not route.requests and not self._is_closed:
