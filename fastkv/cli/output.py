@@ -129,6 +129,11 @@ def format_size(nbytes: int) -> str:
     return f"{nbytes} B"
 
 
+def warn(message: str) -> None:
+    """Print a warning on standard error."""
+    click.echo(f"warning: {message}", err=True)
+
+
 def warn_of_missing(response: dict[str, Any]) -> None:
     """Name the members that have not answered a request for the whole cluster."""
     if response["missing"]:

@@ -15,7 +15,7 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, Seconds, config_option, data_dir_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
+from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar, warn
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.stages import show_stages
 from fastkv.codec import COMPILED
@@ -160,14 +160,14 @@ def _save_to_directory(
 ) -> dict[str, Any]:
     from fastkv.offline.backup_files import Received, store_backup
     from fastkv.offline.destinations import Directory
-    from fastkv.offline.retention import apply_to_file
+    from fastkv.offline.retention import Policy, apply_to_file
 
     directory.stat()
     lower_priority()
     destination = Directory(directory)
     received: Received = fetch(partial(store_backup, destination=destination, progress=progress))
     if keep:
-        return received.described | {"removed": apply_to_file(destination, received, keep, archive)}
+        return received.described | {"removed": apply_to_file(destination, received, Policy(keep, archive, warn))}
     return received.described
 
 

@@ -15,13 +15,13 @@ from __future__ import annotations
 import json
 import re
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from fastkv.errors import BadBackup
+from fastkv.errors import BadBackup, StorageError
 from fastkv.offline.backup_files import SUFFIX, Received
 from fastkv.offline.destinations import SET_PREFIX, Destination
 from fastkv.shard_map import Shard, field, format_slots, missing_slots
@@ -33,6 +33,9 @@ INCOMPLETE_MANIFEST = "incomplete.json"
 TIME_FORMAT = "%Y%m%dT%H%M%SZ"
 _ADVICE = "see `fastkv shard status`, and repeat the command"
 _SET_NAME = re.compile(SET_PREFIX + r"\d{8}T\d{6}Z-[0-9a-f]{4}")
+
+OnUnreadable = Callable[[StorageError], object]
+"""Receives the error for a backup that object storage lists, but does not return."""
 
 
 def file_name(shard: str) -> str:
@@ -79,7 +82,7 @@ class StoredSet(NamedTuple):
     is_complete: bool
 
 
-def find_sets(destination: Destination, sizes: Mapping[str, int]) -> Iterator[StoredSet]:
+def find_sets(destination: Destination, sizes: Mapping[str, int], on_unreadable: OnUnreadable) -> Iterator[StoredSet]:
     """Yield the sets with a generated name and a valid manifest, newest first."""
     for name in sorted({path.partition("/")[0] for path in sizes}, reverse=True):
         manifests = [each for each in (MANIFEST, INCOMPLETE_MANIFEST) if f"{name}/{each}" in sizes]
@@ -90,6 +93,9 @@ def find_sets(destination: Destination, sizes: Mapping[str, int]) -> Iterator[St
             listed = [SavedShard.from_json(each) for each in field(manifest, "shards", list)]
         except (ValueError, FileNotFoundError, PermissionError):
             continue        # whose set it is cannot be known, so it is neither counted nor removed
+        except StorageError as error:
+            on_unreadable(error)
+            continue
         intact = [each for each in listed if each.is_intact(f"{name}/", sizes)]
         yield StoredSet(name, intact, manifests[0] == MANIFEST and intact == listed)
 

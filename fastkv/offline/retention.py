@@ -7,15 +7,16 @@ Other clusters may share the destination and the archive, even under the same na
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple
 
-from fastkv.errors import BadBackup
+from fastkv.errors import BadBackup, StorageError
 from fastkv.offline.backup_files import Received, file_prefix
-from fastkv.offline.backup_sets import INCOMPLETE_MANIFEST, MANIFEST, TIME_FORMAT, StoredSet, find_sets
+from fastkv.offline.backup_sets import INCOMPLETE_MANIFEST, MANIFEST, TIME_FORMAT, OnUnreadable, StoredSet, find_sets
 from fastkv.offline.destinations import UNVERIFIED_SUFFIX, Destination, Remote
+from fastkv.shard_map import ALL_SLOTS
 from fastkv.storage.backup_contents import Contents
 
 ABANDONED_AFTER = timedelta(days=1)
@@ -34,14 +35,30 @@ class Stored(NamedTuple):
     """Whether it is known to have all keys."""
 
     @classmethod
+    def of_file(cls, name: str, contents: Contents) -> Stored:
+        """Describe a file."""
+        is_complete = contents.record is None or contents.record.own.slots == ALL_SLOTS
+        return cls(name, {contents.lineage.cluster: contents}, is_complete=is_complete)
+
+    @classmethod
     def of_set(cls, found: StoredSet) -> Stored:
         """Describe a set."""
         backups = {each.shard.name: each.contents for each in found.shards}
         return cls(found.name, backups, is_set=True, is_complete=found.is_complete)
 
 
+class Policy(NamedTuple):
+    """What to keep."""
+
+    keep: int
+    archive: Path | None
+    warn: Callable[[str], None]
+    owner: str = ""
+    """If set, the only cluster whose single files may be removed. The others' jobs may have higher limits."""
+
+
 def select_expired(newest: Stored, older: list[Stored], clusters: Collection[str], keep: int) -> list[Stored]:
-    """Return what is neither among the newest `keep` backups of one of the clusters, nor the newest complete set.
+    """Return what is neither among the newest `keep` backups of one of the clusters, nor the last with all keys.
 
     Backups are ordered by revision, because clocks can be wrong. `newest` always counts, even if it is stale.
     """
@@ -52,44 +69,52 @@ def select_expired(newest: Stored, older: list[Stored], clusters: Collection[str
         count = keep - 1 if cluster in newest.backups else keep
         kept.update(name for _, _, name in ranked[::-1][:count])
     if not newest.is_complete:
-        kept.add(max((each.name for each in older if each.is_complete), default=""))
-        if newest.is_set:       # a file from before a split may be the only backup of the missing slots
-            kept.update(each.name for each in older if not each.is_set)
+        files = [each for each in older if not each.is_set]
+        kept.add(max((each.name for each in older if each.is_set and each.is_complete), default=""))
+        # A file from before a split may be the only backup of the missing slots.
+        if newest.is_set:
+            kept.update(each.name for each in files)
+        elif whole := [each for each in files if each.is_complete]:
+            kept.add(max(whole, key=lambda each: max(backup.revision for backup in each.backups.values())).name)
     return [each for each in older if each.name not in kept]
 
 
-def apply_to_file(destination: Destination, received: Received, keep: int, archive: Path | None) -> list[str]:
+def apply_to_file(destination: Destination, received: Received, policy: Policy) -> list[str]:
     """Apply the limit after a cluster's backup, and return what was removed. Raises StorageError or OSError."""
-    backups = {received.contents.lineage.cluster: received.contents}
-    newest = Stored(received.name, backups, is_complete=not received.described.get("partial"))
-    return _apply(destination, newest, backups.keys(), keep, archive)
+    newest = Stored.of_file(received.name, received.contents)
+    return _apply(destination, newest, newest.backups.keys(), policy)
 
 
-def apply_to_set(
-    destination: Destination, stored: StoredSet, shards: Collection[str], keep: int, archive: Path | None
-) -> list[str]:
+def apply_to_set(destination: Destination, stored: StoredSet, shards: Collection[str], policy: Policy) -> list[str]:
     """Do the same after a set. `shards` includes those whose backup has failed."""
-    return _apply(destination, Stored.of_set(stored), shards, keep, archive)
+    return _apply(destination, Stored.of_set(stored), shards, policy)
 
 
-def _apply(
-    destination: Destination, newest: Stored, clusters: Collection[str], keep: int, archive: Path | None
-) -> list[str]:
-    sizes = destination.sizes()
-    found = [*_find_files(destination, sizes, newest.backups), *map(Stored.of_set, find_sets(destination, sizes))]
+def _apply(destination: Destination, newest: Stored, clusters: Collection[str], policy: Policy) -> list[str]:
+    sizes, unreadable = destination.sizes(), list[StorageError]()
+    found = list(_find_files(destination, sizes, newest.backups, unreadable.append))
+    found += map(Stored.of_set, find_sets(destination, sizes, unreadable.append))
     older = [each for each in found if each.name != newest.name and _is_own(each, newest)]
-    # One cluster's backup does not replace the other shards' backups in a set.
-    removable = [each for each in older if newest.is_set or len(each.backups) == 1]
-    expired = select_expired(newest, removable, clusters, keep)
+    removable = [each for each in older if _is_removable(each, newest, policy)]
+    expired = select_expired(newest, removable, clusters, policy.keep)
     for each in expired:
         for name in _files_of(each, sizes):
             destination.remove(name)
     removed = [destination.locate(each.name) for each in expired]
     for name in _abandoned_uploads(sizes, clusters):
         destination.remove(name)
-    if archive is not None:
-        removed += _prune_archive(archive, newest, older, expired)
+    if unreadable:      # as in an archival storage class. It may need the archived log
+        consequence = "" if policy.archive is None else ", and so is the log archive"
+        policy.warn(f"{len(unreadable):,} older backups cannot be read, and are kept{consequence}: {unreadable[0]}")
+    elif policy.archive is not None:
+        removed += _prune_archive(policy.archive, newest, older, expired)
     return removed
+
+
+def _is_removable(stored: Stored, newest: Stored, policy: Policy) -> bool:
+    if stored.is_set:       # one cluster's backup does not replace the other shards' backups in a set
+        return newest.is_set or len(stored.backups) == 1
+    return not policy.owner or policy.owner in stored.backups
 
 
 def _is_own(stored: Stored, newest: Stored) -> bool:
@@ -97,7 +122,9 @@ def _is_own(stored: Stored, newest: Stored) -> bool:
     return any(newest.backups[name].lineage.descends_from(stored.backups[name].lineage) for name in shared)
 
 
-def _find_files(destination: Destination, sizes: Mapping[str, int], clusters: Collection[str]) -> Iterator[Stored]:
+def _find_files(
+    destination: Destination, sizes: Mapping[str, int], clusters: Collection[str], on_unreadable: OnUnreadable
+) -> Iterator[Stored]:
     prefixes = set(map(file_prefix, clusters))
     for name in sorted(sizes):
         match = _FILE_NAME.fullmatch(name)
@@ -109,7 +136,10 @@ def _find_files(destination: Destination, sizes: Mapping[str, int], clusters: Co
             contents = destination.read_contents(name)
         except (BadBackup, FileNotFoundError):
             continue        # it must not count as a backup, and may be another cluster's
-        yield Stored(name, {contents.lineage.cluster: contents})
+        except StorageError as error:
+            on_unreadable(error)
+            continue
+        yield Stored.of_file(name, contents)
 
 
 def _files_of(stored: Stored, sizes: Mapping[str, int]) -> list[str]:

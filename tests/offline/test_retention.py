@@ -48,3 +48,9 @@ def test_a_file_from_before_a_split_is_kept_until_the_new_shard_has_a_backup() -
     before = stored("a-1", 1)
     assert select_expired(night(2, "a"), [before], "ad", 1) == []
     assert select_expired(night(2, "ad", is_complete=True), [before], "ad", 1) == [before]
+
+
+def test_one_shard_s_files_never_replace_the_last_one_with_all_keys() -> None:
+    whole = [stored("a-9", 1, is_complete=True), stored("a-2", 2, is_complete=True)]
+    partial = stored("a-3", 3)
+    assert select_expired(stored("a-4", 4), [*whole, partial], "a", 1) == [whole[0], partial]

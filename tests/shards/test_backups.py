@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.storage.archive_read import ArchivedLog, find_runs
+from tests.fixtures import checkouts
 from tests.framework.clients import binary_client, cli_environment
 from tests.framework.cluster import eventually
 from tests.shards.deployment import HIGH, LOW, Deployment, release
@@ -317,9 +318,11 @@ def test_the_chart_s_jobs_share_one_backup_of_all_shards(deployment, backups):
 
     files, (first,) = run_night(1)
     assert files == ["a-202501", "a-202601", "b-202601", "other-20"]
-    files, sets = run_night(2)
-    assert (files, len(sets)) == (["a-202501", "other-20"], 2)
-    assert run_job(b, backups, "now").returncode == 0       # a manual Job is never skipped
+    files, sets = run_night(2)      # a Job removes only its own release's files, whose limit it has
+    assert (len({"a-202601", "b-202601"} & set(files)), len(sets)) == (1, 2)
+    for cluster in a, b:
+        assert run_job(cluster, backups, "now").returncode == 0     # a manual Job is never skipped
+    assert sorted(path.name[:8] for path in backups.glob("*.fkvbackup*")) == ["a-202501", "other-20"]
     assert not list(first.parent.glob("*"))
 
     _, high = restore_all(deployment, max(backups.glob("*/shards.json")).parent, "a2", "b2")
@@ -353,3 +356,44 @@ def test_a_failed_upload_is_no_backup(deployment, backups, tmp_path, fault):
     assert (job.returncode, "shard b was not backed up" in job.stderr) == (1, True), job.stderr
     assert sorted(path.name for path in backups.glob("*/*")) == ["a.fkvbackup", "incomplete.json"]
     assert last_backups(a) > [0] == last_backups(b)
+
+
+@pytest.mark.long
+@pytest.mark.needs("rclone")
+def test_backups_in_an_archival_storage_class_do_not_stop_the_removal_of_others(deployment, backups, tmp_path):
+    (a,) = deployment.start(a=1)
+    deployment.save(a).rename(backups / "a-20260101T031500Z.fkvbackup")
+    assert run_job(a, backups, 1).returncode == 0
+    (frozen,) = backups.glob("shards-*")
+    refusing = tmp_path / "bin/rclone"
+    refusing.parent.mkdir()
+    is_frozen = f"$1 = cat && ($2 = *a-202601* || $2 = *{frozen.name}*)"
+    refusing.write_text(f'#!/bin/bash\n[[ {is_frozen} ]] && exit 7\nexec {shutil.which("rclone")} "$@"\n')
+    refusing.chmod(0o755)
+    for night in 2, 3, 4:
+        job = run_job(a, backups, night, PATH=f"{refusing.parent}:{Path(sys.executable).parent}:{os.environ['PATH']}")
+        assert (job.returncode, "2 older backups cannot be read" in job.stderr) == (0, True), job.stderr
+    assert (len(list(backups.glob("*/shards.json"))), any(frozen.iterdir())) == (3, True)
+
+
+@pytest.mark.long
+@pytest.mark.needs("rclone")
+@pytest.mark.timeout(1800)
+def test_the_chart_s_job_backs_up_with_the_previous_image(deployment, backups):
+    (a,) = deployment.start(a=1)
+    job = run_job(a, backups, 1, PYTHONPATH=str(checkouts.build(checkouts.PREVIOUS)))
+    assert job.returncode == 0, job.stderr
+    (file,) = backups.iterdir()
+    assert "intact" in deployment.run("snapshot", "status", file)
+
+
+@pytest.mark.long
+def test_the_timer_of_the_previous_release_keeps_the_last_backup_from_before_a_split(deployment, backups):
+    (a,) = deployment.start(a=1)
+    deployment.run("snapshot", "save", "--directory", backups, "--keep", 1)
+    (whole,) = backups.iterdir()
+    deployment.split(a, deployment.add("d"))
+    for _ in range(2):
+        deployment.run("incr", LOW)
+        deployment.run("snapshot", "save", "--directory", backups, "--keep", 1)
+    assert (whole.exists(), len(list(backups.iterdir()))) == (True, 2)

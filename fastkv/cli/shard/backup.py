@@ -5,24 +5,23 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 
 from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, report_backup
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, cluster_options
-from fastkv.cli.output import exit_status_for, fail, print_json
+from fastkv.cli.output import exit_status_for, fail, print_json, warn
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard.backup_run import BackupRun, describe_endpoints
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.cli.snapshot import USE_DIRECTORY, exit_on_file_error, lower_priority, print_saved, warn_if_unverified
 from fastkv.errors import BackupExists, BadBackup, ChangeRefused, FastKVError
 from fastkv.offline.backup_files import receive_backup, store_backup
-from fastkv.offline.backup_sets import MANIFEST as MANIFEST
 from fastkv.offline.backup_sets import file_name, new_set_name
 from fastkv.offline.destinations import Destination, Directory, Remote
-from fastkv.offline.retention import apply_to_file, apply_to_set
+from fastkv.offline.retention import Policy, apply_to_file, apply_to_set
 from fastkv.shard_map import Shard
 
 
@@ -35,13 +34,6 @@ def save(shard: Shard, file: Path) -> dict[str, Any]:
 def file_of(directory: Path, name: str) -> Path:
     """Return the path of a shard's backup in a result of `fastkv shard backup`."""
     return directory / file_name(name)
-
-
-class _Retention(NamedTuple):
-    """The options --keep and --archive."""
-
-    keep: int | None
-    archive: Path | None
 
 
 @click.command()
@@ -106,7 +98,8 @@ def backup(
         raise click.UsageError("--run requires --cluster, which tells the jobs apart")
     if archive is not None:
         require_server("--archive")
-    clusters, retention = Clusters(timeout_s), _Retention(keep, archive)
+    clusters = Clusters(timeout_s)
+    retention = Policy(keep, archive, warn, owner=cluster) if keep else None
     with exit_on_file_error(as_json):
         destination = _open_destination(new_directory, directory, remote)
         known = describe_endpoints(clusters, endpoints, cluster, destination)
@@ -144,7 +137,7 @@ def _open_destination(new_directory: Path | None, directory: Path | None, remote
     return destination
 
 
-def _save_cluster(endpoints: str, cluster: str, destination: Destination, retention: _Retention) -> dict[str, Any]:
+def _save_cluster(endpoints: str, cluster: str, destination: Destination, retention: Policy | None) -> dict[str, Any]:
     """Back up a cluster that is not sharded."""
     received = fetch_backup(endpoints, cluster, False, BACKUP_TIMEOUT_S, partial(store_backup, destination=destination))
     saved = received.described
@@ -152,8 +145,8 @@ def _save_cluster(endpoints: str, cluster: str, destination: Destination, retent
         raise BadBackup(f"{saved['file']} has only one shard, because the cluster has just become one; repeat this")
     warn_if_unverified(saved)
     report_backup(endpoints, saved)
-    if retention.keep:
-        saved["removed"] = apply_to_file(destination, received, retention.keep, retention.archive)
+    if retention:
+        saved["removed"] = apply_to_file(destination, received, retention)
     return saved
 
 
@@ -172,7 +165,7 @@ def _print_skipped(job: str, as_json: bool) -> None:
         click.echo(f"saved nothing: the job of {job} has begun this run's backup of all shards")
 
 
-def _save_shards(run: BackupRun, destination: Destination, retention: _Retention, as_json: bool) -> None:
+def _save_shards(run: BackupRun, destination: Destination, retention: Policy | None, as_json: bool) -> None:
     """Back up what can be backed up, print it, and exit with an error unless that is everything."""
     run.save()
     stored = run.stored
@@ -184,9 +177,9 @@ def _save_shards(run: BackupRun, destination: Destination, retention: _Retention
     result: dict[str, Any] = {"shards": [each.to_json() for each in stored.shards]}
     if stored.shards:
         result["directory"] = destination.locate(stored.name)
-    if stored.shards and retention.keep:
+    if stored.shards and retention:
         names = [shard.name for shard in run.shards]
-        result["removed"] = apply_to_set(destination, stored, names, retention.keep, retention.archive)
+        result["removed"] = apply_to_set(destination, stored, names, retention)
     for path in () if as_json else result.get("removed", ()):
         click.echo(f"removed {path}")
     if run.failures:

@@ -53,7 +53,7 @@ def _describe_others(clusters: Clusters, endpoints: str, destination: Destinatio
     def is_at_endpoints(shard: Shard) -> bool:
         return not addresses.isdisjoint(shard.addresses)
 
-    for stored in find_sets(destination, destination.sizes()):
+    for stored in find_sets(destination, destination.sizes(), lambda error: None):       # an older one may do
         shards = [each.shard for each in stored.shards]
         others = [endpoints_of(shard) for shard in shards if not is_at_endpoints(shard)]
         if others and any(map(is_at_endpoints, shards)):

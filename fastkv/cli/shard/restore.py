@@ -13,7 +13,7 @@ import click
 
 from fastkv.cli.options import NonEmptyPath, json_option, timeout_option, tls_options
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.cli.shard.backup import MANIFEST, file_of
+from fastkv.cli.shard.backup import file_of
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.init import initialize
 from fastkv.cli.shard.options import deploy_options, ports_from, print_shards, report, wait_option
@@ -21,6 +21,8 @@ from fastkv.cli.shard.plan import Decisions, is_serving
 from fastkv.cli.shard.waiting import until_done
 from fastkv.cli.snapshot import exit_on_file_error
 from fastkv.errors import BadBackup, RestoreRefused
+from fastkv.offline.backup_files import read_trailer
+from fastkv.offline.backup_sets import INCOMPLETE_MANIFEST, MANIFEST
 from fastkv.shard_map import Shard, field, format_slots, missing_slots
 
 if TYPE_CHECKING:
@@ -73,8 +75,8 @@ def restore(
 
 def _read_manifest(directory: Path) -> dict[str, Path]:
     """Return the backup of each shard by name. Raise BadBackup unless they are the ones that were saved together."""
-    from fastkv.offline.backup_files import read_trailer
-
+    if not (directory / MANIFEST).exists() and (directory / INCOMPLETE_MANIFEST).exists():
+        raise BadBackup(f"{directory} lacks some shards: use another set, or `fastkv snapshot restore` for one file")
     try:
         entries = field(json.loads((directory / MANIFEST).read_bytes()), "shards", list)
         saved = {Shard.from_json(each): field(each, "backup", dict) for each in entries}

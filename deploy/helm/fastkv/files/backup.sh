@@ -1,6 +1,16 @@
 #!/usr/bin/env bash
 # Back up this release, or all shards if it is one, to BACKUP_TO, and keep the newest BACKUP_KEEP backups.
 set -euo pipefail
+PATH=$PATH:/tools
+
+# After a rollback of the image, back up this release alone, and remove nothing.
+if [[ $(fastkv shard backup --help 2>&1) != *--remote* ]]; then
+    file=s3:${BACKUP_TO%/}/$RELEASE_NAME-$(date -u +%Y%m%dT%H%M%SZ).fkvbackup
+    fastkv snapshot save - --cluster "$RELEASE_NAME" | rclone rcat "$file.partial"
+    rclone cat "$file.partial" | fastkv snapshot status -
+    exec rclone moveto "$file.partial" "$file"
+fi
+
 arguments=(--remote "s3:$BACKUP_TO" --keep "$BACKUP_KEEP" --cluster "$RELEASE_NAME" --timeout 30)
 
 # Every shard has a CronJob, so that none depends on another. A scheduled Job's name ends with its scheduled time, and
@@ -8,4 +18,4 @@ arguments=(--remote "s3:$BACKUP_TO" --keep "$BACKUP_KEEP" --cluster "$RELEASE_NA
 if [[ $JOB_NAME =~ ^$RELEASE_NAME-backup-([0-9]+)$ ]]; then
     arguments+=(--run "${BASH_REMATCH[1]}")
 fi
-PATH=$PATH:/tools exec fastkv shard backup "${arguments[@]}"
+exec fastkv shard backup "${arguments[@]}"
