@@ -5,6 +5,7 @@ It is the field `history` of the encoded `AuthDocument`:
     deployment   the shards that it belongs to
     seen         the newest change of each writer that the document includes
     stamps       for each entry, the change that created it and the one that last set it
+    from_backup  present if it began on a restored shard, whose entries may be older than those of another history
 
 A change is stamped `[time, writer]`. An entry that one document lacks was removed there if that document has seen its
 creation, and is new otherwise. So a removal wins, even over a concurrent update, and leaves no tombstone.
@@ -47,6 +48,7 @@ class _Document:
     seen: dict[str, int] = field(default_factory=dict)
     entries: dict[str, _Entry] = field(default_factory=dict)
     """By section and name, such as `users/alice`."""
+    from_backup: bool = False
 
     def has_seen(self, stamp: Stamp) -> bool:
         return stamp.time_ms <= self.seen.get(stamp.writer, 0)
@@ -57,10 +59,11 @@ def has_history(document: bytes, deployment: str) -> bool:
     return bool(_decode(document, deployment).deployment)
 
 
-def begin_history(document: bytes, deployment: str) -> bytes:
-    """Return a document with the same entries, and with a history."""
+def begin_history(document: bytes, deployment: str, *, from_backup: bool = False) -> bytes:
+    """Return a document with the same entries, and with a history unless it has one."""
     found = _decode(document, deployment)
-    found.deployment = deployment
+    if not found.deployment:
+        found.deployment, found.from_backup = deployment, from_backup
     return _encode(found)
 
 
@@ -68,7 +71,7 @@ def record_change(before: bytes, after: bytes, deployment: str, now: Stamp) -> b
     """Return `after` with the history of `before`, to which their differences are added as one change."""
     old = _decode(before, deployment)
     stamp = Stamp(max(now.time_ms, 1 + max(old.seen.values(), default=0)), now.writer)
-    new = _Document(deployment, old.seen | {stamp.writer: stamp.time_ms})
+    new = _Document(deployment, old.seen | {stamp.writer: stamp.time_ms}, from_backup=old.from_backup)
     for name, entry in _decode(after, deployment).entries.items():
         previous = old.entries.get(name)
         if previous is None:
@@ -90,7 +93,9 @@ def merge(ours: bytes, theirs: bytes, deployment: str, *, prefer_theirs: bool) -
         return theirs if other.deployment or prefer_theirs else ours
     if not other.deployment:
         return ours
-    merged = _Document(deployment)
+    if one.from_backup != other.from_backup:
+        _rebase(*((one, other) if one.from_backup else (other, one)))
+    merged = _Document(deployment, from_backup=one.from_backup and other.from_backup)
     for writer in one.seen.keys() | other.seen.keys():
         merged.seen[writer] = max(one.seen.get(writer, 0), other.seen.get(writer, 0))
     for name in one.entries.keys() | other.entries.keys():
@@ -98,6 +103,14 @@ def merge(ours: bytes, theirs: bytes, deployment: str, *, prefer_theirs: bool) -
             merged.entries[name] = max(candidates, key=_precedence)
     _repair(merged)
     return _encode(merged)
+
+
+def _rebase(restored: _Document, original: _Document) -> None:
+    """Add the changes that the original had before its history began, and that a backup from before them lacks."""
+    for name, entry in original.entries.items():
+        own = restored.entries.get(name)
+        if entry.created == Stamp() and (own is None or own.updated == Stamp()):
+            restored.entries[name] = entry
 
 
 def _surviving(name: str, holder: _Document, other: _Document) -> list[_Entry]:
@@ -140,7 +153,7 @@ def _decode(document: bytes, deployment: str) -> _Document:
             return _Document(entries={name: _Entry(value) for name, value in values.items()})
         stamps = history["stamps"]
         entries = {name: _Entry(value, *map(Stamp._make, stamps.get(name, ()))) for name, value in values.items()}
-        return _Document(deployment, history["seen"], entries)
+        return _Document(deployment, history["seen"], entries, history.get("from_backup", False))
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError(f"invalid document of users and roles: {error!r}") from None
 
@@ -158,4 +171,6 @@ def _encode(document: _Document) -> bytes:
         if entry.updated != Stamp():
             stamps[path] = [list(entry.created), list(entry.updated)]
     fields["history"] = {"deployment": document.deployment, "seen": document.seen, "stamps": stamps}
+    if document.from_backup:
+        fields["history"]["from_backup"] = True
     return orjson.dumps(fields, option=orjson.OPT_SORT_KEYS)

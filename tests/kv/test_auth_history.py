@@ -81,6 +81,15 @@ def test_a_document_without_this_history_is_older(base):
     ]  # fmt: skip
 
 
+def test_a_history_that_began_on_an_old_backup_yields_to_the_original():
+    demotion = {"set": "user", "name": "eve", "password": "new"}
+    original = begin_history(apply_change(AuthDocument.decode(plain("eve", "carol")), demotion).encode(), DEPLOYMENT)
+    restored = changed(begin_history(plain("eve", "gone"), DEPLOYMENT, from_backup=True), "a2", set="user", name="dave")
+    result = merged(original, restored)
+    assert {name: user.password for name, user in users(result).items()} == {"eve": "new", "carol": "", "dave": ""}
+    assert merged(result, restored) == merged(result, original) == result
+
+
 def test_two_changes_never_add_up_to_ranges_that_a_node_cannot_load(base):
     def role(prefix, size):
         return {"set": "role", "name": prefix, "read": [f"{prefix}{number}" for number in range(size)]}

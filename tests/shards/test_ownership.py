@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 
+from fastkv.cli.shard import init
 from tests.framework.cluster import eventually
 from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, release, states
 
@@ -155,3 +156,61 @@ def test_a_standby_that_returns_after_a_forced_cancellation_stops_serving(tmp_pa
         node = standby.start()
         eventually(lambda: "this shard was replaced" in node.problems())
         assert node.put(HIGH, "2")[0] == 307
+
+
+@pytest.mark.long
+def test_a_backup_with_released_slots_serves_them_if_the_standby_is_destroyed(deployment):
+    (a,), d = deployment.start(a=1), deployment.add("d")
+    deployment.run("put", HIGH, "1")
+    deployment.begin(a, d).password_file.unlink()
+    d.start()
+    release(a, d)
+    backup = deployment.save(a)
+    a.close()
+    d.close()
+    (a2 := deployment.restore(backup, deployment.add("a2"))).start()
+    assert "pass --destroyed d" in deployment.refusal("shard", "init", a2.endpoints)
+    deployment.run("shard", "init", a2.endpoints, "--destroyed", "d")
+    deployment.wait_until_serving(a2)
+    assert deployment.run("incr", HIGH) == "2\n"
+
+
+@pytest.mark.long
+def test_a_copy_of_all_shards_is_initialized_in_two_runs_and_never_replaces_the_original(deployment, monkeypatch):
+    a, b = deployment.start(a=1, b=1)
+    a2, b2 = (deployment.restore(deployment.save(each), deployment.add(f"{each.name}2")) for each in (a, b))
+    a2.start()
+    b2.start()
+    commit = init._commit
+
+    async def interrupted(clusters, step, new):
+        if step.record.own.name == "b2":
+            raise SystemExit(1)
+        await commit(clusters, step, new)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(init, "_commit", interrupted)
+        deployment.refusal("shard", "init", a2.endpoints, b2.endpoints)
+    mixed = deployment.refusal("shard", "init", a2.endpoints, b.endpoints, "--destroyed", "b2")
+    assert "shard 'a', which still runs" in mixed
+    deployment.run("shard", "init", a2.endpoints, b2.endpoints)
+    deployment.wait_until_serving(a, b)
+    deployment.wait_until_serving(a2, b2)
+
+
+@pytest.mark.long
+def test_a_retired_shard_loses_no_keys_to_a_restored_one(deployment):
+    a, b = deployment.start(a=1, b=1)
+    a2 = deployment.restore(deployment.save(a), deployment.add("a2"))
+    a.close()
+    a2.start()
+    deployment.run("shard", "init", a2.endpoints, b.endpoints)
+    e = deployment.split(a2, deployment.add("e"))
+    a3 = deployment.restore(deployment.save(a2), deployment.add("a3"))
+    a2.close()
+    e.close()
+    a3.start()
+    node = a.start()
+    eventually(lambda: "this shard was replaced" in node.problems())
+    refusal = deployment.refusal("shard", "init", a.endpoints, a3.endpoints, b.endpoints, "--destroyed", "e")
+    assert "shard 'a' would delete its keys of slots 0-4095" in refusal

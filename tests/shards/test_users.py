@@ -96,3 +96,21 @@ def test_a_shard_that_is_restored_from_the_first_one_s_backup_brings_no_old_user
         deployment.run("shard", "init", a2.endpoints, d2.endpoints)
         deployment.run("user", "set", "newest", "--endpoints", d2.endpoints)
         assert users(a2) == users(d2) == {"admin", "new", "newest"}
+
+
+@pytest.mark.long
+def test_a_restored_and_an_empty_cluster_join_together(tmp_path):
+    with Deployment(tmp_path, secure=True, settings={"shards": {"user": "shards"}}) as deployment:
+        a, b, c, e = map(deployment.add, "abce")
+        for cluster in a, b, c, e:
+            cluster.start()
+        for name in "shards", "bob":
+            add_user(a, name, password=PASSWORD, rights=["backup"])
+        deployment.run("shard", "init", a.endpoints, b.endpoints, c.endpoints)
+        a2 = deployment.restore(deployment.save(a), deployment.add("a2"))
+        a.close()
+        c.close()
+        a2.start()
+        assert "these shards: b, c" in deployment.refusal("user", "remove", "bob", "--endpoints", a2.endpoints)
+        deployment.run("shard", "init", a2.endpoints, b.endpoints, e.endpoints, "--destroyed", "c")
+        assert users(a2) == users(b) == users(e) == {"admin", "shards"}

@@ -25,9 +25,10 @@ async def initialize(
     planned, warnings = await until_done(partial(_prepare, clusters, listed, decisions), wait_s, report)
     for text in warnings:
         report(f"warning: {text}")
+    new = [step.record.own.name for step in planned.steps if step.found.record is None]
     for number, step in enumerate(planned.steps):
         try:
-            await until_done(partial(_commit, clusters, step), wait_s, report)
+            await until_done(partial(_commit, clusters, step, new), wait_s, report)
         except FastKVError as error:
             if number == 0:
                 raise
@@ -63,12 +64,15 @@ async def _prepare(clusters: Clusters, listed: list[Shard], decisions: Decisions
         await _require_gone(clusters, displaced, found)
     serving = [each.cluster for each in found if is_serving(each)]
     joining = [step.found.cluster for step in planned.steps if not is_serving(step.found)]
+    warnings = []
     if len(found) == 1:
-        return planned, await check_login(clusters, found[0].cluster)
-    if not joining:
-        return planned, []
-    # After a disaster, a majority must be enough.
-    return planned, await check_joining(clusters, joining, serving, needs_all_nodes=len(new) == len(joining))
+        warnings = await check_login(clusters, found[0].cluster)
+    elif joining:       # after a disaster, a majority must be enough
+        warnings = await check_joining(clusters, joining, serving, needs_all_nodes=len(new) == len(joining))
+    if planned.displaced and (old := [each.cluster.name for each in found if each.requires_auth is None]):
+        names = ", ".join(each.shard.name for each in planned.displaced)
+        warnings.append(f"shard {old[0]} is too old to stop a replaced shard that restarts: delete the data of {names}")
+    return planned, warnings
 
 
 async def _has_keys(clusters: Clusters, cluster: Shard) -> bool:
@@ -90,8 +94,8 @@ def _followed_slots(clusters: Clusters, cluster: Shard) -> int:
 async def _require_gone(clusters: Clusters, displaced: Displaced, found: list[Description]) -> None:
     """Raise ChangeRefused unless a shard may lose its slots, and NotYet while a listed shard can reach it."""
     shard, running = displaced.shard, [each for each in found if each.role == ACTIVE]
-    if displaced.is_accepted and not running:
-        return      # a copy of all shards, which may run beside the original, and never contacts it
+    if displaced.is_accepted and all(_has_retired(each, shard) for each in running):
+        return      # a copy of all shards may run beside the original, and never contacts it
     takes = f"{displaced.successor!r} would take slots of shard {shard.name!r}"
     listed = {address for each in found for address in each.cluster.addresses}
     unlisted = [address for address in shard.addresses if address not in listed]
@@ -109,6 +113,11 @@ async def _require_gone(clusters: Clusters, displaced: Displaced, found: list[De
                 raise NotYet(f"{takes}, which {each.cluster.name!r} can still reach: stop all its nodes for good")
 
 
+def _has_retired(found: Description, shard: Shard) -> bool:
+    """Return whether an earlier run, perhaps an interrupted one, has told a cluster that a shard is replaced."""
+    return found.record is not None and any(entry.retires(shard) for entry in found.record.retired)
+
+
 def _may_serve(answer: Description | FastKVError) -> bool:
     """Return whether a node that has the name of a shard serves slots, is about to, or does not say."""
     if isinstance(answer, Description):
@@ -119,7 +128,7 @@ def _may_serve(answer: Description | FastKVError) -> bool:
 # -- the change, and after it ------------------------------------------------------------------------------------------
 
 
-async def _commit(clusters: Clusters, step: Step) -> None:
+async def _commit(clusters: Clusters, step: Step, new: list[str]) -> None:
     """Give a cluster its record, unless its slots have changed since the plan. Its list of the others may have."""
     own, before = step.record.own, claim_of(step.found)
     found = await clusters.describe(own)
@@ -129,7 +138,7 @@ async def _commit(clusters: Clusters, step: Step) -> None:
     if (found.role, now.slots, now.epoch) != (step.found.role, before.slots, before.epoch):
         raise ChangeRefused(f"another command has changed cluster {own.name!r} meanwhile")
     fields = {"record": step.record.to_json(), "if_version": found.version, "give_up": step.lost_slots != 0}
-    await clusters.change(own, "init", **fields)
+    await clusters.change(own, "init", new=new, **fields)
 
 
 async def _confirm(clusters: Clusters, shards: list[Shard]) -> None:

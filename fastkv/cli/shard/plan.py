@@ -169,6 +169,10 @@ def _assign(
         slots[each.cluster.name] = claims[each.cluster.name].slots & ~taken
         taken |= slots[each.cluster.name]
     missing = missing_slots(claims.values())
+    for each in found:
+        if each.role == RESTORED and each.record is not None:       # it still has the keys that it had released
+            slots[each.cluster.name] |= each.record.released & missing
+            missing &= ~each.record.released
     for name in [each.cluster.name for each in found if each.record is None and not slots[each.cluster.name]]:
         # An empty cluster replaces a destroyed shard that has no backup.
         lost = [each for each in known if each.name in decisions.destroyed and each.slots & missing]
@@ -180,6 +184,12 @@ def _assign(
     for each in found:
         if not slots[each.cluster.name]:
             raise ChangeRefused(f"cluster {each.cluster.name!r} would get no slots: {_advise_unused(each)}")
+        lost = claims[each.cluster.name].slots & ~slots[each.cluster.name]
+        if lost and each.role == ACTIVE and not decisions.prefer:
+            raise ChangeRefused(
+                f"shard {each.cluster.name!r} would delete its keys of slots {format_slots(lost)}, which may have "
+                f"writes that no other cluster has: omit it, or pass --prefer {each.cluster.name}"
+            )
     return slots
 
 
@@ -196,7 +206,7 @@ def _is_cluster(claim: Shard, found: Description) -> bool:
     """Return whether a claim is about this very cluster, and not about an earlier one of its name."""
     if claim.name != found.cluster.name:
         return False
-    return claim.disk in found.disks or (found.role == ACTIVE and not claim.disk)
+    return claim.disk in found.disks or (found.role == ACTIVE and claim.disk in ("", found.cluster.disk))
 
 
 def _check_overlap(one: Description, other: Description, claims: dict[str, Shard], decisions: Decisions) -> None:
@@ -233,19 +243,24 @@ def _advise_unused(found: Description) -> str:
 def _displaced(
     found: Sequence[Description], slots: Mapping[str, int], known: list[Shard], decisions: Decisions
 ) -> list[Displaced]:
-    """Return the unlisted shards that are known to have a listed cluster's slots, and no older claim to them."""
+    """Return the unlisted shards that are known to have a listed cluster's slots.
+
+    What a running shard knows always counts. What only a backup knows counts unless the cluster's own claim is newer.
+    """
     displaced: dict[str, Displaced] = {}
-    rivals = [shard for each in found for shard in each.conflicting]
+    current = [shard for each in found if is_serving(each) for shard in (*each.shards, *each.conflicting)]
     for each in found:
-        name, epoch = each.cluster.name, claim_of(each).epoch
-        original = each.record.claim if each.record is not None and each.role == RESTORED else None
-        for claim in [*known, *filter(None, [original])]:
-            is_current = claim.epoch >= epoch or claim in rivals
-            if not (claim.slots & slots[name] and is_current) or _is_listed(claim, found):
-                continue
-            is_accepted = claim.name in decisions.destroyed or (original is not None and claim.name == original.name)
-            if claim.name not in displaced or not is_accepted:
-                displaced[claim.name] = Displaced(claim, name, is_accepted)
+        name, record = each.cluster.name, each.record
+        claims = [*current, *(claim for claim in known if claim.epoch >= claim_of(each).epoch)]
+        original = "" if record is None else record.restored_from
+        if record is not None and each.role == RESTORED:
+            original = record.claim.name
+            claims.append(record.claim)
+        for claim in claims:
+            if claim.slots & slots[name] and not _is_listed(claim, found):
+                is_accepted = claim.name in (original, *decisions.destroyed)
+                if claim.name not in displaced or not is_accepted:
+                    displaced[claim.name] = Displaced(claim, name, is_accepted)
     return list(displaced.values())
 
 
@@ -267,7 +282,7 @@ def _check_unfinished_splits(
         return
     for each in found:
         split = each.record.split if each.record is not None else None
-        if split is not None and split.slots & slots[each.cluster.name]:
+        if split is not None and not split.standby and split.slots & slots[each.cluster.name]:
             raise ChangeRefused(
                 f"the backup of {each.cluster.name!r} was taken while slots {format_slots(split.slots)} were being "
                 "split off. List the new shard too. If there is none, pass --destroyed with the name of the standby"

@@ -2,12 +2,14 @@
 
 | Action | Fields | Effect |
 |---|---|---|
-| `init` | `record`, `if_version`; `give_up` if a running shard loses slots | makes the cluster a shard, or updates it |
+| `init` | `record`, `if_version`; optionally `give_up` and `new` | makes the cluster a shard, or updates it |
 | `undo` | | makes it an ordinary cluster |
 | `begin` | `slots`, optionally | records a split |
 | `progress` | `source`, its addresses, optionally | reports a standby's replay |
 | `release` | `standby`, its addresses | gives the split's slots to that cluster |
 | `cancel` | `force`, optionally | ends a split. A standby commits that it will never take over |
+
+`give_up` lets a running shard lose slots. `new` names the listed clusters that are not shards yet.
 
 Each is safe to repeat.
 """
@@ -66,7 +68,7 @@ class Changes:
         if action == "init":
             record = self._init(slots, request)
             if slots is None or slots.is_restored or slots.record.former is not None:
-                await self._users.adopt(record)
+                await self._users.adopt(record, skipped=field(request, "new", list, []))
         elif action == "undo":
             record = None
             self._check_undo(slots)
@@ -102,7 +104,7 @@ class Changes:
         old = slots.record
         if slots.is_standby or old.deployment != record.deployment:
             raise self._refusal("is a standby, or belongs to other shards; see `fastkv shard status`")
-        if record.own.slots & ~old.claim.slots:
+        if record.own.slots & ~(old.claim.slots | old.released):
             raise self._refusal(f"has slots {old.claim.slots_text}, which only a split changes")
         has_lost = record.own.slots != old.claim.slots
         if slots.is_restored:

@@ -186,6 +186,8 @@ class ShardService:
         def changed(status: int, response: dict[str, Any]) -> None:
             if status == Status.OK and self.topology.remotes:
                 self._spawn(self._confirm_users(response, deliver))
+            elif status == Status.OK and slots.is_restored and "remove" in request:
+                deliver(status, response | {"unreached": [each.name for each in slots.record.others]})
             else:
                 deliver(status, response)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import closing
 
 from fastkv._core.codes import Status
@@ -81,14 +81,15 @@ class SharedUsers:
             problem = str(error)
         return problem
 
-    async def adopt(self, record: ShardRecord) -> None:
+    async def adopt(self, record: ShardRecord, skipped: Collection[str]) -> None:
         """Get the newest users before this cluster serves with this record. Raise FastKVError if that fails.
 
         A new shard takes those of the first. A restored one has missed changes, which any other shard may have.
+        The `skipped` clusters are new, so it may not be able to log in to them yet.
         """
         is_new = self._local.slots is None
         for shard in record.others:
-            if not is_new or shard.name == record.first:
+            if (shard.name == record.first) if is_new else (shard.name not in skipped):
                 found, document = await self._ask(shard)
                 await self._install(record, document, prefer_theirs=is_new or found.role == ACTIVE)
         await self._begin_history(record)
@@ -107,7 +108,8 @@ class SharedUsers:
         if record.first != local.name or local.node.versions.cluster < HISTORY_MIN_VERSION:
             return
         if own and self._begun != (record.deployment, own):
-            await self._install(record, begin_history(own, record.deployment), prefer_theirs=False)
+            begun = begin_history(own, record.deployment, from_backup=bool(record.restored_from))
+            await self._install(record, begun, prefer_theirs=False)
             self._begun = record.deployment, local.table.auth.document
 
     async def _install(self, record: ShardRecord, theirs: bytes, *, prefer_theirs: bool) -> None:
