@@ -323,6 +323,7 @@ def test_a_shard_with_too_many_keys_deletes_them_in_parts(tmp_path):
         fill(deployment, keys)
         status, body = node.request("DELETE", "/kv?prefix=k:", None, {"Idempotency-Key": "large"})
         assert (status, body["shards"]["b"]["code"], outcomes(body)["b"]) == (504, "TOO_MANY_KEYS", "not_done")
+        assert body["error"].endswith("retry the request without Idempotency-Key")
         for each in node, other:
             fill(deployment, keys)
             status, body = each.request("DELETE", "/kv?prefix=k:", timeout_s=120)

@@ -54,7 +54,10 @@ class RangeDeletions:
     ) -> None:
         command, name = decode_command(Kind.ENTRY_DELETE_RANGE, body), self._service.shards.local.name
         keys = DeleteRange(command.key, command.value, db)
-        deletion = RangeDeletion(keys, _idempotency_key(name, command.session), Fallback.EACH_UNCHANGED_KEY)
+        # An idempotency key may be replayed after the response, and a new scan would then find newer keys.
+        may_be_replayed = command.session is not None and command.session[0] & IS_IDEMPOTENCY_KEY
+        fallback = Fallback.REFUSE if may_be_replayed else Fallback.EACH_OLD_KEY
+        deletion = RangeDeletion(keys, _idempotency_key(name, command.session), fallback)
         deletion.tally_of(name).add_atomic(here)
         try:
             await self._service.cross_shard.delete(identity, deletion)

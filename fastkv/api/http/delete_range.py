@@ -16,7 +16,7 @@ from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_exception
-from fastkv.errors import FastKVError
+from fastkv.errors import FastKVError, TooManyKeys
 from fastkv.service.cross_shard.deletion import Fallback, Outcome, RangeDeletion, Tally, delete_each_key
 from fastkv.service.results import Failure, WriteResult
 from fastkv.service.trial import Finding
@@ -94,7 +94,10 @@ def _respond_for_shards(deletion: RangeDeletion, own_name: str, request: Request
         request.fail(error_from_exception(errors[0]))
     else:
         is_uncertain = Outcome.UNKNOWN in outcomes
-        request.fail(_partly_done(total.deleted, deletion.describe_failures(), fields, is_uncertain=is_uncertain))
+        failure = _partly_done(total.deleted, deletion.describe_failures(), fields, is_uncertain=is_uncertain)
+        if any(isinstance(each, TooManyKeys) for each in errors):       # the shard has stored that result
+            failure = HttpError(504, failure.code, f"{failure.message} without Idempotency-Key", fields=fields)
+        request.fail(failure)
 
 
 def _counts(tally: Tally) -> dict[str, object]:

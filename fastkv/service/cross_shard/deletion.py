@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum, StrEnum
 
-from fastkv.errors import FastKVError, OutcomeUnknown, PreconditionFailed, TooManyKeys
+from fastkv.errors import FastKVError, OutcomeUnknown, Overloaded, PreconditionFailed, TooManyKeys
 from fastkv.service.cross_shard.access import Access, IdempotencyKey
-from fastkv.service.results import WriteResult
+from fastkv.service.results import Record, WriteResult
 from fastkv.wire.requests import Delete, DeleteRange, Range
 from fastkv.wire.shards import Description
 
 PAGE_KEYS = 256
 """The maximum number of deletes in flight on one shard for one request."""
+MAX_ATTEMPTS = 16
+"""For a key that is written between each read and its conditional delete."""
 
 
 class Outcome(StrEnum):
@@ -30,7 +33,7 @@ class Fallback(Enum):
 
     REFUSE = "fail with TooManyKeys"
     EACH_KEY = "delete the keys one by one"
-    EACH_UNCHANGED_KEY = "the same, but spare a key that is written meanwhile, perhaps after a retry has succeeded"
+    EACH_OLD_KEY = "the same, but spare a key that is created again meanwhile, perhaps after a retry has succeeded"
 
 
 @dataclass(slots=True)
@@ -62,18 +65,31 @@ class Tally:
         self.was_applied = True
 
 
-async def delete_each_key(access: Access, keys: DeleteRange, tally: Tally, *, only_unchanged: bool = False) -> None:
+async def _delete_unless_recreated(access: Access, request: Delete, scanned: Record) -> WriteResult | None:
+    """Delete a key, however it has been modified since the scan. Return None if it was deleted meanwhile."""
+    reread = Range(request.key, request.key + b"\0", 1, keys_only=True, db=request.db)
+    revision = scanned.mod_revision
+    for _ in range(MAX_ATTEMPTS):
+        with suppress(PreconditionFailed):
+            return await access.delete(request, if_revision=revision)
+        current = next((record for _, record in await access.scan(reread)), None)
+        if current is None or current.create_revision != scanned.create_revision:
+            return None
+        revision = current.mod_revision
+    raise Overloaded("a key in the range changes constantly; pause its writers")
+
+
+async def delete_each_key(access: Access, keys: DeleteRange, tally: Tally, *, only_old: bool = False) -> None:
     """Delete the keys that a range has now, page by page. Raise FastKVError at the first page with a failure."""
 
-    async def delete(key: bytes, revision: int) -> FastKVError | None:
+    async def delete(key: bytes, record: Record) -> FastKVError | None:
+        request = Delete(key, db=keys.db)
         try:
-            result = await access.delete(Delete(key, db=keys.db), if_revision=revision if only_unchanged else None)
-        except PreconditionFailed:
-            return None
+            result = await (_delete_unless_recreated(access, request, record) if only_old else access.delete(request))
         except FastKVError as error:
             tally.is_uncertain |= isinstance(error, OutcomeUnknown)
             return error
-        if result.number:
+        if result is not None and result.number:
             tally.deleted += 1
             tally.revision = max(tally.revision, result.revision)
         return None
@@ -82,7 +98,7 @@ async def delete_each_key(access: Access, keys: DeleteRange, tally: Tally, *, on
     while True:
         page = await access.scan(request)
         tally.revision = max(tally.revision, page.revision)
-        results = await asyncio.gather(*(delete(key, record.mod_revision) for key, record in page))
+        results = await asyncio.gather(*(delete(key, record) for key, record in page))
         if errors := [error for error in results if error is not None]:
             # A caller may continue after another error, but this write could still be applied after its response.
             raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
@@ -130,8 +146,7 @@ class RangeDeletion:
             if self._fallback is Fallback.REFUSE:
                 raise
             tally.in_parts = True
-            only_unchanged = self._fallback is Fallback.EACH_UNCHANGED_KEY
-            await delete_each_key(access, self.keys, tally, only_unchanged=only_unchanged)
+            await delete_each_key(access, self.keys, tally, only_old=self._fallback is Fallback.EACH_OLD_KEY)
         return tally
 
     def accept(self, result: Tally, slots: int, shard: Description) -> None:

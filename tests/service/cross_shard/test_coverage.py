@@ -35,6 +35,7 @@ class MemoryShard:
     """The mod revision of each."""
     deployment: str = "ours"
     role: str = ACTIVE
+    recreated: set[bytes] = field(default_factory=set)
     failures: dict[str, Exception] = field(default_factory=dict)
 
     @property
@@ -60,9 +61,8 @@ class MemoryShard:
         self.step("scan")
         found = [key for key in self.owned() if request.start <= key < request.end]
         page = (found[::-1] if request.reverse else found)[: request.limit]
-        items = b"".join(
-            len(key).to_bytes(8, "little") + encode_record(Record(self.keys[key], 1, 1, 0, b"")) + key for key in page
-        )
+        records = {key: Record(self.keys[key], 1 + (key in self.recreated), 1, 0, b"") for key in page}
+        items = b"".join(len(key).to_bytes(8, "little") + encode_record(records[key]) + key for key in page)
         return Page(encode_scan_page(1, len(page), b"more" * (len(page) < len(found)), items))
 
     async def delete(self, request, *, if_revision=None, once=None):
@@ -199,10 +199,11 @@ def test_slots_that_stay_released_are_a_failure():
     assert "timed out waiting for slots 12288-16383" in str(error)
 
 
-def test_a_deletion_that_may_outlive_its_retry_spares_newer_writes():
+@pytest.mark.parametrize("is_recreated", [True, False])
+def test_a_deletion_that_may_outlive_its_retry_spares_only_keys_that_were_created_again(is_recreated):
     world = World()
     b = world.shards["b"]
     b.failures, key = {"DeleteRange": TooManyKeys()}, b.owned()[-1]
-    world.events = {7: lambda: b.keys.update({key: 2})}
-    world.delete(Fallback.EACH_UNCHANGED_KEY)
-    assert world.stored() == [key]
+    world.events = {7: lambda: (b.keys.update({key: 2}), b.recreated.update([key] * is_recreated))}
+    world.delete(Fallback.EACH_OLD_KEY)
+    assert world.stored() == [key] * is_recreated
