@@ -41,6 +41,7 @@ def test_each_cluster_gets_the_keys_and_slots_of_its_primary(deployment):
     for source, node in pairs:
         assert "has not finished" in deployment.refusal(*init)
         deployment.run("import", source.url, "--cutover", "--allow-partial", "--endpoints", node.endpoint)
+    assert "has only slots 0-3299,3301-4999 of a Redis Cluster" in deployment.refusal(*init[:-1])
     assert deployment.run(*init) == "shard a serves slots 0-3299,3301-4999\nshard b serves slots 3300,5000-16383\n"
     deployment.wait_until_serving(*clusters)
     with deployment.redis() as new:

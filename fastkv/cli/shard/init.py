@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from functools import partial
+from typing import Any
 
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from fastkv.cli.import_export.resp_client import RespClient
@@ -12,8 +13,8 @@ from fastkv.cli.shard.checks import check_joining, check_login, nodes_behind
 from fastkv.cli.shard.clusters import Clusters, endpoints_of
 from fastkv.cli.shard.plan import Decisions, Displaced, Plan, Step, claim_of, is_serving, plan
 from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed, until_done
-from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated
-from fastkv.shard_map import Shard, format_slots, parse_slots, resolve
+from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated, WrongType
+from fastkv.shard_map import ALL_SLOTS, Shard, format_slots, parse_slots, resolve
 from fastkv.wire.shards import ACTIVE, STANDBY, Description
 
 
@@ -57,8 +58,12 @@ async def undo(clusters: Clusters, endpoints: str, wait_s: float, report: Report
 async def _prepare(clusters: Clusters, listed: list[Shard], decisions: Decisions) -> tuple[Plan, list[str]]:
     """Return a plan that has passed all checks, and warnings."""
     found = [await clusters.describe(each) for each in listed]
-    new = [each.cluster for each in found if each.record is None and len(found) > 1]
-    followed = {each.name: _followed_slots(clusters, each) for each in new if await _has_keys(clusters, each)}
+    new = [each.cluster for each in found if each.record is None]
+    followed = {}
+    if len(found) > 1:
+        followed = {each.name: _require_followed(clusters, each) for each in new if await _has_keys(clusters, each)}
+    elif new:
+        await _require_whole(clusters, new[0])
     planned = plan(found, followed, decisions)
     for displaced in planned.displaced:
         await _require_gone(clusters, displaced, found)
@@ -80,15 +85,37 @@ async def _has_keys(clusters: Clusters, cluster: Shard) -> bool:
         return bool((await kv.status())["health"]["keys"])
 
 
-def _followed_slots(clusters: Clusters, cluster: Shard) -> int:
-    """Return the slots of the Redis shard from which a cluster's keys are. Raise ChangeRefused if there is none."""
+def _read_import_state(clusters: Clusters, cluster: Shard) -> dict[str, Any] | None:
+    """Return what `fastkv import --follow` has recorded in a cluster, if anything."""
     with RespClient(endpoints_of(cluster), clusters.timeout_s) as client:
         state = client.run(0, lambda connection: connection.call("HGET", STATE_KEY, "state"), what="the import's state")
-    if state is None:
+    return None if state is None else dict(json.loads(state))
+
+
+def _require_followed(clusters: Clusters, cluster: Shard) -> int:
+    """Return the slots of the Redis shard from which a cluster's keys are. Raise ChangeRefused if there is none."""
+    if (state := _read_import_state(clusters, cluster)) is None:
         raise ChangeRefused(f"cluster {cluster.name!r} has keys: initialize it alone, and use `fastkv shard split`")
-    if not (slots := json.loads(state).get("slots")):
+    if not state.get("slots"):
         raise ChangeRefused(f"cluster {cluster.name!r} has not finished `fastkv import --cutover --allow-partial`")
-    return parse_slots(slots)
+    return parse_slots(state["slots"])
+
+
+async def _require_whole(clusters: Clusters, cluster: Shard) -> None:
+    """Refuse to give all slots to the copy of one shard of a Redis Cluster."""
+    async with clusters.connect(endpoints_of(cluster), timeout=clusters.timeout_s) as kv:
+        try:
+            has_state = await kv.get(STATE_KEY) is not None
+        except WrongType:       # it is a hash
+            has_state = True
+        except PermissionDenied:        # an import needs it, and `init` alone does not
+            has_state = False
+    slots = (_read_import_state(clusters, cluster) or {}).get("slots") if has_state else None
+    if slots and parse_slots(slots) != ALL_SLOTS:
+        raise ChangeRefused(
+            f"cluster {cluster.name!r} has only slots {slots} of a Redis Cluster: list the copies of all primaries. "
+            f"If these keys are all that you want, delete the key {STATE_KEY.decode()}"
+        )
 
 
 async def _require_gone(clusters: Clusters, displaced: Displaced, found: list[Description]) -> None:

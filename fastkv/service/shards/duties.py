@@ -90,7 +90,7 @@ class Duties:
         record = slots.record
         own = replace(record.own, slots=0)
         await self._local.replace(slots, replace(record, own=own, former=record.own, split=None, sweeping=False))
-        log.error("shard %s was replaced, and has stopped serving slots %s", own.name, record.own.slots_text)
+        log.error("shard %s was replaced, and has stopped serving; run `fastkv shard status`", own.name)
 
     def _with_news(self, record: ShardRecord) -> ShardRecord:
         """Return the record with the other shards and the members as they are now, for restarts and for a standby."""
