@@ -9,6 +9,7 @@ PROMISED = {
     "shard_splitting": "gauge",
     "shard_split_stalled": "gauge",
     "shard_users_outdated": "gauge",
+    "shard_conflicts": "gauge",
     "shard_messages_lost_total": "counter",
     "peer_link_one_way": "gauge",
     "server_has_leader": "gauge",

@@ -31,6 +31,10 @@ def states(node) -> dict[str, str]:
     return {row["name"]: row["state"] for row in overview.get("shards", ())}
 
 
+def users(cluster) -> set[str]:
+    return set(cluster.leader().request("GET", "/cluster/access")[1]["users"])
+
+
 class Deployment(ExitStack):
     """With `secure`, all clusters have TLS from one CA, and authentication. `settings` apply to all of them."""
 

@@ -8,8 +8,7 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.fixtures import checkouts, features
 from tests.framework.clients import cli_environment
 from tests.framework.cluster import eventually
-from tests.shards.deployment import HIGH, LOW, Deployment
-from tests.shards.test_users import users
+from tests.shards.deployment import HIGH, LOW, Deployment, users
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 

@@ -10,7 +10,7 @@ import fastkv
 from tests.framework.clients import PASSWORD, Login, binary_client
 from tests.framework.cluster import eventually
 from tests.framework.security import add_user
-from tests.shards.deployment import Deployment
+from tests.shards.deployment import Deployment, users
 
 pytestmark = pytest.mark.e2e
 
@@ -19,10 +19,6 @@ pytestmark = pytest.mark.e2e
 def deployment(tmp_path):
     with Deployment(tmp_path, secure=True) as made:
         yield made
-
-
-def users(cluster):
-    return set(cluster.leader().request("GET", "/cluster/access")[1]["users"])
 
 
 def can_log_in(cluster, name):

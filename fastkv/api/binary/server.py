@@ -155,8 +155,10 @@ class BinaryServer:
         return len({connection.peer_id for connection in matching}) if role == Role.PEER else len(matching)
 
     def memory_of(self, connection: BinaryConnection) -> int:
-        """Return the memory of a client's buffers and watches, in bytes."""
-        return connection.memory_bytes + self._watches.memory_of(connection)
+        """Return the memory of a client's buffers, watches and credentials, in bytes."""
+        identity = self._identities.get(connection)
+        credentials_bytes = 0 if identity is None else len(identity.credentials)
+        return connection.memory_bytes + self._watches.memory_of(connection) + credentials_bytes
 
     def _create_connection(self) -> BinaryConnection:
         limits = self._config.limits

@@ -168,29 +168,41 @@ def _assign(
     for each in sorted(found, key=precedence, reverse=True):
         slots[each.cluster.name] = claims[each.cluster.name].slots & ~taken
         taken |= slots[each.cluster.name]
-    missing = missing_slots(claims.values())
+    missing = _assign_unclaimed(slots, missing_slots(claims.values()), found, known, decisions)
+    if missing:
+        raise ChangeRefused(f"no listed cluster has slots {format_slots(missing)}: {_advise_missing(missing, known)}")
+    for each in found:
+        _check_share(each, slots[each.cluster.name], decisions)
+    return slots
+
+
+def _assign_unclaimed(
+    slots: dict[str, int], missing: int, found: Sequence[Description], known: list[Shard], decisions: Decisions
+) -> int:
+    """Add to `slots` those of lost shards that have no backup, and return the slots that are still missing."""
     for each in found:
         if each.role == RESTORED and each.record is not None:       # it still has the keys that it had released
             slots[each.cluster.name] |= each.record.released & missing
             missing &= ~each.record.released
-    for name in [each.cluster.name for each in found if each.record is None and not slots[each.cluster.name]]:
-        # An empty cluster replaces a destroyed shard that has no backup.
+    empty = [each.cluster.name for each in found if each.record is None and not slots[each.cluster.name]]
+    for name in empty:
         lost = [each for each in known if each.name in decisions.destroyed and each.slots & missing]
-        if lost := [each for each in lost if each.name == name] or lost:
-            slots[name] = lost[0].slots & missing
-            missing &= ~slots[name]
-    if missing:
-        raise ChangeRefused(f"no listed cluster has slots {format_slots(missing)}: {_advise_missing(missing, known)}")
-    for each in found:
-        if not slots[each.cluster.name]:
-            raise ChangeRefused(f"cluster {each.cluster.name!r} would get no slots: {_advise_unused(each)}")
-        lost = claims[each.cluster.name].slots & ~slots[each.cluster.name]
-        if lost and each.role == ACTIVE and not decisions.prefer:
-            raise ChangeRefused(
-                f"shard {each.cluster.name!r} would delete its keys of slots {format_slots(lost)}, which may have "
-                f"writes that no other cluster has: omit it, or pass --prefer {each.cluster.name}"
-            )
-    return slots
+        if lost:
+            replaced = next((each for each in lost if each.name == name), lost[0])
+            slots[name] = replaced.slots & missing
+            missing &= ~replaced.slots
+    return missing
+
+
+def _check_share(found: Description, slots: int, decisions: Decisions) -> None:
+    name, deleted = found.cluster.name, claim_of(found).slots & ~slots
+    if not slots:
+        raise ChangeRefused(f"cluster {name!r} would get no slots: {_advise_unused(found)}")
+    if deleted and found.role == ACTIVE and not decisions.prefer:
+        raise ChangeRefused(
+            f"shard {name!r} would delete its keys of slots {format_slots(deleted)}, which may have writes that no "
+            f"other cluster has: omit it, or pass --prefer {name}"
+        )
 
 
 def _claim_to_assign(found: Description, followed: Mapping[str, int], known: list[Shard]) -> Shard:
