@@ -52,7 +52,7 @@ def _never(file: str, condition: str) -> Edit:
 ANY_BACKUP = Edit("cli/shard/deploy.py", "!= identity:", "!= identity and False:")
 NO_LOGIN_CHECK = _never("cli/shard/checks.py", "report.login_problem")
 NO_CONFIRMATION = _skip("cli/shard/init.py", "await until_done(partial(_confirm, clusters, shards), wait_s, report)")
-NO_USERS_AT_INIT = _skip("service/shards/changes.py", "await self._users.adopt(record)")
+NO_USERS_AT_INIT = Edit("service/shards/changes.py", "await self._users.adopt(", "dict(record=")
 NO_NOTE_ON_THE_SHARD = Edit("cli/shard_choice.py", "_announce(choice)", "pass")
 NO_STANDBY_CHECK = _skip("cli/shard/split.py", "await self._check_nodes(found)")
 ONLY_THE_FIRST_CHANGES_USERS = Edit("service/shards/service.py", "self._node.guard.auth_required or is_", "is_")
