@@ -7,7 +7,7 @@ from typing import NamedTuple
 from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.discovery import cluster_id, peer_address, port_address, redis_address
 from fastkv.api.redis.session import ClientRegistry
-from fastkv.config import HostPort, parse_host_port
+from fastkv.config import HostPort
 from fastkv.node import NodeStatus
 from fastkv.service.node_service import NodeService
 from fastkv.shard_map import ALL_SLOTS, Endpoints, missing_slots
@@ -32,6 +32,8 @@ class Shard(NamedTuple):
     """None if clients should query another node."""
     epoch: int
     slots: int
+    is_suspected: bool = False
+    """Whether this node cannot reach it, but too few shards confirm that to report its nodes as failed."""
 
     @property
     def replicas(self) -> list[ShardNode]:
@@ -98,18 +100,3 @@ def list_endpoints(clients: ClientRegistry) -> dict[Endpoints, bool]:
         return not is_primary, not found[node], primary is None and node.node_id != status.leader
 
     return {node: found[node] for node in sorted(found, key=rank)}
-
-
-def describe_others(service: NodeService) -> list[Shard]:
-    """Return the other shards. An unreachable one keeps its nodes, or clients would not connect to any shard."""
-    topology, found = service.shards.topology, []
-    for shard in topology.others:
-        polled, nodes = topology.remotes[shard.name].description, dict[HostPort, ShardNode]()
-        for member in shard.nodes:
-            if (address := parse_host_port(member.redis)) and (peer := parse_host_port(member.raft)):
-                is_online = polled is None or member.node_id not in polled.offline
-                node_id = cluster_id(shard.name, member.node_id)
-                nodes.setdefault(address, ShardNode(node_id, address, peer.port, 0, is_online))
-        if nodes:
-            found.append(Shard(list(nodes.values()), next(iter(nodes.values())), shard.epoch, shard.slots))
-    return found

@@ -47,11 +47,17 @@ class RemoteShard:
         self._messages: deque[bytes] = deque()
         self._has_messages = asyncio.Event()
         self.queued_bytes = 0
+        self._is_unavailable = False
 
     @property
     def problem(self) -> str:
         """Why the shard counts as unreachable; empty if it does not."""
         return self._failure if time.monotonic() - self._responded_at > UNREACHABLE_AFTER_S else ""
+
+    @property
+    def is_down(self) -> bool:
+        """Whether it is unreachable because it does not respond or has no majority. One that refuses a login is up."""
+        return bool(self.problem) and self._is_unavailable
 
     @property
     def is_responding(self) -> bool:
@@ -78,6 +84,7 @@ class RemoteShard:
                 self._failure, self._responded_at = "", time.monotonic()
             except (FastKVError, ValueError) as error:
                 self._failure = str(error)
+                self._is_unavailable = isinstance(error, Unavailable)
                 self.link.close()
             if self.is_responding or not was_responding:       # a first failure may concern only one node
                 await asyncio.sleep(POLL_S)

@@ -15,10 +15,11 @@ from fastkv.api.redis.command_table import Command, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.discovery import cluster_id
 from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.other_shards import describe_others
 from fastkv.api.redis.replies import OK, CommandError, Reply, printable
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session, SessionHandler
-from fastkv.api.redis.shard import Shard, ShardNode, describe_others, describe_shard
+from fastkv.api.redis.shard import Shard, ShardNode, describe_shard
 from fastkv.api.redis.slots import check_slot
 from fastkv.service.results import Page
 from fastkv.service.slices import pause
