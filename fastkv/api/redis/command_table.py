@@ -12,15 +12,13 @@ from typing import NamedTuple
 
 from fastkv._core.redis import command_table, commands
 from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.commands import functions, introspection, stream_groups
 from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
-from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
+from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS, KeyRange
 from fastkv.api.redis.limits import MAX_SESSION_ARGUMENTS
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
-
-CATEGORY_NAMES = {"generic": "keyspace", "sorted-set": "sortedset", "transactions": "transaction"}
-"""The groups of COMMAND DOCS whose category has another name."""
 
 
 class Command(NamedTuple):
@@ -74,22 +72,14 @@ class Command(NamedTuple):
         return usage, summary
 
     @property
-    def categories(self) -> set[str]:
-        """Its categories in ACL CAT."""
-        group = self.engine.group if self.engine and self.topic == "server" else self.topic
-        traits = {
-            CATEGORY_NAMES.get(group, group): group not in ("server", "cluster", "sentinel"),
-            "read": self.in_engine and not self.writes and group not in ("connection", "scripting", "transactions"),
-            "write": self.writes and group != "scripting",
-            "blocking": (self.engine and self.engine.timeout_at) or self.name in ("wait", "waitaof"),
-            "admin": self.permission,
-        }
-        return {name for name, applies in traits.items() if applies and not self.group}
-
-    @property
     def keys(self) -> KeyRange:
         """Where its keys are."""
-        return NO_KEYS if self.engine is None else self.engine.keys
+        return NO_KEYS if self.engine is None or self.name.endswith("|help") else self.engine.keys
+
+    @property
+    def routing_keys(self) -> KeyRange:
+        """Where the keys or shard channels are, which select its shard."""
+        return ALL_KEYS if self.name in ("ssubscribe", "sunsubscribe") else self.keys
 
     def has(self, trait: int) -> bool:
         """Return whether the engine declares a trait for it."""
@@ -151,6 +141,16 @@ def unsupported(name: str, arity: int, remedy: str) -> Command:
 def subcommands_of(table: Mapping[bytes, Command], group: str) -> list[Command]:
     """Return the subcommands of a command."""
     return [each for each in table.values() if each.name.startswith(f"{group}|")]
+
+
+def with_engine_subcommands(table: Mapping[bytes, Command]) -> dict[bytes, Command]:
+    """Return the table as clients see it. Dispatch has no subcommands of the engine, whose handlers find their own."""
+    described = dict(table)
+    for name, arity in (functions.ARITIES | introspection.ARITIES | stream_groups.ARITIES).items():
+        group = name.partition(b"|")[0]
+        described[group] = Command(group.decode(), table[group].arity, group=True)
+        described[name] = table[group]._replace(name=name.decode(), arity=arity)
+    return described
 
 
 def help_command(group: str, subcommands: Sequence[Command], *notes: str) -> Command:

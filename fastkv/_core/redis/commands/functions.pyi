@@ -1,1 +1,2 @@
+ARITIES: dict[bytes, int]
 SOURCE_PREFIX: bytes

@@ -282,6 +282,7 @@ cdef dict SUBCOMMANDS = {           # each with its arity
     b"load": (_load, -3), b"delete": (_delete, 3), b"flush": (_flush, -2), b"list": (_list, -2), b"dump": (_dump, 2),
     b"restore": (_restore, -3), b"stats": (_stats, 2), b"kill": (_kill, 2), b"help": (_help, 2),
 }
+ARITIES = {b"function|" + name: arity for name, (_, arity) in SUBCOMMANDS.items()}
 
 
 cdef int manage(Context c, Arguments arguments) except -1:

@@ -31,6 +31,10 @@ cdef enum:
     INTSET_MEMBERS = 512
     DEFAULT_SAMPLES = 5
 
+ARITIES = {
+    b"object|encoding": 3, b"object|freq": 3, b"object|idletime": 3, b"object|refcount": 3, b"object|help": 2,
+    b"memory|usage": -3, b"memory|help": 2,
+}
 cdef dict HELP = {
     b"object": (
         b"OBJECT ENCODING key: the encoding that Redis would use for this value.",

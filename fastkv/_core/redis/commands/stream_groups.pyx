@@ -41,6 +41,8 @@ cdef dict XINFO = {
     b"stream": (-3, b"STREAM <key> [FULL [COUNT <count>]]"),
     b"help": (2, b"HELP"),
 }
+ARITIES = {b"xgroup|" + name: arity for name, (arity, _) in XGROUP.items()}
+ARITIES |= {b"xinfo|" + name: arity for name, (arity, _) in XINFO.items()}
 
 
 cdef bytes find_subcommand(dict subcommands, Arguments arguments):

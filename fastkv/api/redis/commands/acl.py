@@ -11,8 +11,9 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.acl_rules import Selector, escape_name, selectors_of
-from fastkv.api.redis.command_table import Command, find, help_command, unsupported
+from fastkv.api.redis.command_table import Command, find, help_command, unsupported, with_engine_subcommands
 from fastkv.api.redis.commands.arguments import parse_int64
+from fastkv.api.redis.commands.command_flags import CATEGORIES, categories_of
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name
 from fastkv.api.redis.messaging.pubsub import may_subscribe
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
@@ -169,15 +170,12 @@ class _Descriptions:
     async def categories(self, session: Session, arguments: Sequence[bytes]) -> Reply:
         """ACL CAT [category]: list the categories, or the commands in one."""
         _check_count(arguments, "cat")
-        members: dict[bytes, list[bytes]] = {}
-        for name, command in self._table.items():
-            for category in command.categories:
-                members.setdefault(category.encode(), []).append(name)
         if not arguments:
-            return sorted(members)
-        if arguments[0].lower() not in members:
+            return [name.encode() for name in CATEGORIES]
+        category = arguments[0].lower().decode(errors="replace")
+        if category not in CATEGORIES:
             raise CommandError(f"ERR Unknown category '{printable(arguments[0])}'")
-        return members[arguments[0].lower()]
+        return [name for name, each in with_engine_subcommands(self._table).items() if category in categories_of(each)]
 
     async def dry_run(self, session: Session, arguments: Sequence[bytes]) -> Reply:
         """ACL DRYRUN user command [argument …]: report whether a user may run a command in the selected database."""

@@ -2,27 +2,49 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis.command_table import Command, find, subcommands_of
-from fastkv.api.redis.commands.key_flags import key_flags
+from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys, RadiusKeys, SortKeys, StreamKeys
+from fastkv.api.redis.command_table import Command, find, subcommands_of, with_engine_subcommands
+from fastkv.api.redis.commands.command_flags import categories_of, flags_of, tips_of
+from fastkv.api.redis.commands.key_flags import READS, declared_flags, key_flags
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import check_lookups
-from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply, ReplySet, SimpleString, printable
+from fastkv.api.redis.replies import (
+    SYNTAX_ERROR,
+    CommandError,
+    EncodedReply,
+    Reply,
+    ReplySet,
+    SimpleString,
+    encode,
+    printable,
+)
 from fastkv.api.redis.session import Session
 
 Table = Mapping[bytes, Command]
+UNKNOWN: Reply = {b"type": b"unknown", b"spec": {}}
 
 
 def build_commands(table: Table) -> Sequence[Command]:
-    """Return the descriptors of COMMAND and its subcommands."""
+    """Return the descriptors of COMMAND and its subcommands. `table` is complete only after this call."""
+
+    @cache
+    def described() -> Table:
+        return with_engine_subcommands(table)
+
+    @cache
+    def encoded_entry(name: bytes, protocol: int) -> EncodedReply:
+        """Return the entry of a known command. It is kept because cluster clients read all when they connect."""
+        return EncodedReply(encode(_info_entry(described(), described()[name]), protocol))
 
     async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND INFO [name …]: describe commands. COMMAND alone describes all."""
         check_lookups(arguments)
         names = [argument.lower() for argument in arguments] or _top_level_names(table)
-        return [_info_entry(table, table[name]) if name in table else None for name in names]
+        return [encoded_entry(name, session.state.protocol) if name in described() else None for name in names]
 
     async def count(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND COUNT."""
@@ -38,23 +60,23 @@ def build_commands(table: Table) -> Sequence[Command]:
         """COMMAND LIST [FILTERBY PATTERN pattern|ACLCAT category|MODULE name]."""
         match [argument.lower() for argument in arguments]:
             case []:
-                return sorted(table)
+                return sorted(described())
             case [b"filterby", b"pattern", _]:
-                return await matching(arguments[2].lower(), sorted(table))
+                return await matching(arguments[2].lower(), sorted(described()))
             case [b"filterby", b"aclcat", category]:
-                return sorted(name for name, command in table.items() if printable(category) in command.categories)
+                return sorted(name for name, each in described().items() if printable(category) in categories_of(each))
             case [b"filterby", b"module", _]:
                 return []
         raise CommandError(SYNTAX_ERROR)
 
     async def get_keys(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND GETKEYS command …: return the arguments that are keys."""
-        return _find_keys(table, arguments)
+        return _find_keys(described(), arguments)
 
     async def get_keys_and_flags(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND GETKEYSANDFLAGS command …: return each key, and what the command does to it."""
-        keys = _find_keys(table, arguments)
-        flags = [ReplySet(map(SimpleString, each.split())) for each in key_flags(find(table, arguments), arguments)]
+        keys = _find_keys(described(), arguments)
+        flags = [_words(each.split()) for each in key_flags(find(described(), arguments), arguments)]
         return [[key, flags[-1 if position else 0]] for position, key in enumerate(keys)]
 
     return (
@@ -73,34 +95,81 @@ def _top_level_names(table: Table) -> list[bytes]:
 
 
 def _find_keys(table: Table, arguments: Sequence[bytes]) -> Sequence[bytes]:
-    try:
-        command = find(table, arguments)
-    except CommandError as error:
-        known = arguments[0].lower() in table
-        raise CommandError(
-            "ERR Invalid number of arguments specified for command" if known else "ERR Invalid command specified"
-        ) from error
-    keys = () if command.publishes else command.keys.find(arguments)
-    if keys or command.has(CommandTrait.RUNS_SCRIPT):
-        return keys or []
-    raise CommandError(
-        "ERR Invalid arguments specified for command" if keys is None else "ERR The command has no key arguments"
-    )
+    command = table.get(arguments[0].lower())
+    if command is not None and command.group and len(arguments) > 1:
+        command = table.get(b"|".join(arguments[:2]).lower())
+    if command is None:
+        raise CommandError("ERR Invalid command specified")
+    if command.publishes or command.keys == NO_KEYS:
+        raise CommandError("ERR The command has no key arguments")
+    if not command.accepts_count(len(arguments)):
+        raise CommandError("ERR Invalid number of arguments specified for command")
+    keys = command.keys.find(arguments)
+    if not keys and not command.has(CommandTrait.RUNS_SCRIPT):
+        raise CommandError("ERR Invalid arguments specified for command")
+    return keys or []
+
+
+def _words(words: Iterable[str]) -> ReplySet:
+    return ReplySet(map(SimpleString, words))
 
 
 def _info_entry(table: Table, command: Command) -> Reply:
-    """Return the COMMAND INFO entry of a command. Clients rely on the number of fields, so unused ones are empty."""
-    keys, movable = command.keys, command.keys.is_movable
-    traits = {
-        "write": command.writes,
-        "readonly": not command.writes and (movable or keys.first),
-        "pubsub": command.topic == "pubsub" and not command.group,      # redis-py routes these by their channel
-        "blocking": command.engine and command.engine.timeout_at,
-        "movablekeys": movable,
-    }
-    flags = [SimpleString(name) for name, applies in traits.items() if applies]
-    parts = [_info_entry(table, part) for part in subcommands_of(table, command.name)]
-    return [command.name.encode(), command.arity, flags, keys.first, keys.last, keys.step, [], [], [], parts]
+    """Return the COMMAND INFO entry of a command."""
+    keys = command.routing_keys
+    return [
+        command.name.encode(),
+        command.arity,
+        _words(flags_of(command)),
+        keys.first,
+        keys.last,
+        keys.step,
+        _words(f"@{name}" for name in categories_of(command)),
+        ReplySet(tip.encode() for tip in tips_of(command)),
+        ReplySet(_key_specs(command)),
+        [_info_entry(table, part) for part in subcommands_of(table, command.name)] or ReplySet(),
+    ]
+
+
+def _key_specs(command: Command) -> list[Reply]:
+    """Return where a command's keys are, and what it does to them."""
+    keys, flags = command.routing_keys, declared_flags(command)
+    specs = []
+    if keys.first:
+        last = keys.last if keys.last < 0 else keys.last - keys.first
+        if len(flags) == 1 or last == 0:
+            specs.append(_spec(flags[0], _at(keys.first), _up_to(last, keys.step)))
+        else:
+            specs.append(_spec(flags[0], _at(keys.first), _up_to(0)))
+            specs.append(_spec(flags[1], _at(keys.first + 1), _up_to(min(last, 0))))
+    match keys:
+        case CountedKeys():
+            counted: Reply = {b"type": b"keynum", b"spec": {b"keynumidx": 0, b"firstkey": 1, b"keystep": keys.stride}}
+            specs.append(_spec(flags[-1], _at(keys.at), counted))
+        case StreamKeys():      # the shortest command ends with STREAMS, a key and an ID
+            specs.append(_spec(flags[-1], _after(b"STREAMS", -command.arity - 3), _up_to(-1, limit=2)))
+        case RadiusKeys():
+            specs += [_spec(flags[-1], _after(word, keys.options_at), _up_to(0)) for word in (b"STORE", b"STOREDIST")]
+        case SortKeys():
+            specs.append(_spec(READS, UNKNOWN, UNKNOWN))        # the patterns
+            specs += [_spec(destination, UNKNOWN, UNKNOWN) for destination in flags[1:]]
+    return specs
+
+
+def _spec(flags: str, begin_search: Reply, find_keys: Reply) -> Reply:
+    return {b"flags": _words(flags.split()), b"begin_search": begin_search, b"find_keys": find_keys}
+
+
+def _at(index: int) -> Reply:
+    return {b"type": b"index", b"spec": {b"index": index}}
+
+
+def _after(keyword: bytes, start: int) -> Reply:
+    return {b"type": b"keyword", b"spec": {b"keyword": keyword, b"startfrom": start}}
+
+
+def _up_to(last: int, step: int = 1, limit: int = 0) -> Reply:
+    return {b"type": b"range", b"spec": {b"lastkey": last, b"keystep": step, b"limit": limit}}
 
 
 def _docs_entry(table: Table, command: Command) -> Reply:

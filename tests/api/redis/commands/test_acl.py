@@ -25,30 +25,22 @@ def bob(secured) -> Client:
 
 
 SAME = """
-acl|acl odd|acl users|acl whoami|acl getuser nobody|acl getuser|acl cat odd|acl cat a b|acl genpass 0|acl genpass 4097
-acl genpass x|acl genpass 1 2|acl log|acl log 5|acl log -1|acl log x|acl log reset|acl log 1 2|acl dryrun default get k
-acl dryrun nobody get k|acl dryrun default odd|acl dryrun default get|acl dryrun default|acl dryrun default flushall
+acl cat|acl|acl odd|acl users|acl whoami|acl getuser nobody|acl getuser|acl cat odd|acl cat a b|acl genpass 0
+acl genpass 4097|acl genpass x|acl genpass 1 2|acl log|acl log 5|acl log -1|acl log x|acl log reset|acl log 1 2
+acl dryrun default get k|acl dryrun nobody get k|acl dryrun default odd|acl dryrun default get|acl dryrun default
+acl dryrun default flushall
 """.replace("\n", "|").strip("|").split("|")
-
-
-def top_level(names: list[bytes]) -> set[bytes]:
-    return {name.partition(b"|")[0] for name in names}
 
 
 @installed
 def test_replies_and_categories_match_redis(conn: Client, tmp_path: Path) -> None:
     with closing(RealRedis(tmp_path)) as redis:
         assert [conn.raw(each) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
-        ours = {name: top_level(conn("acl", "cat", name)) for name in conn("acl cat") if name != b"admin"}
-        real = {name: top_level(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
-    newer = set(b"hgetdel hgetex hsetex delex delifeq digest msetex xackdel xdelex".split())
-    assert {name: extra for name in ours if (extra := ours[name] - real[name] - newer)} == {
-        b"connection": {b"time"},
-        b"keyspace": {b"memory", b"sort", b"sort_ro"},
-    }
-    for name in b"hash", b"list", b"set", b"sortedset", b"stream", b"bitmap", b"transaction", b"blocking":
-        assert real[name] - ours[name] <= {b"sort", b"sort_ro"}, name
-    assert {b"read", b"write", b"admin"} < set(conn("acl cat"))
+        ours = {name: set(conn("acl", "cat", name)) for name in conn("acl cat")}
+        real = {name: set(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
+    common = set().union(*ours.values()) & set().union(*real.values())
+    differing = {name: found for name in ours if (found := (ours[name] ^ real[name]) & common)}
+    assert differing == {b"admin": {b"script|flush"}, b"dangerous": {b"script|flush"}}      # it needs a right here
 
 
 def test_genpass_returns_random_digits(conn: Client) -> None:

@@ -118,10 +118,6 @@ def test_every_command_is_described(conn: Client) -> None:
     conn("hello 3")
     described = conn("command")
     assert len(described) == conn("command count")
-    get = next(each for each in described if each[0] == b"get")
-    assert get == [b"get", 2, [b"readonly"], 1, 1, 1, [], [], [], []]
-    client = next(each for each in described if each[0] == b"client")
-    assert b"client|id" in [part[0] for part in client[9]]
     documented = conn("command docs")
     assert len(documented) == len(described)
     assert documented[b"echo"][b"summary"] == b"ECHO message"
