@@ -19,6 +19,7 @@ from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.session import Session
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.node_service import NodeService
+from fastkv.service.request_metrics import REDIS_ROWS
 from fastkv.service.trial import MAX_HOSTS, Finding, TrialRecord, describe_client
 from fastkv.storage.fsync import write_durably
 from fastkv.wire.shards import ACTIVE
@@ -136,6 +137,12 @@ class TrialRecorder:
         for (name, _), count in self._redis.stats.outcomes().items():
             if name in REDIS_COMMANDS:
                 totals[REDIS_COMMANDS[name], name.upper()] += count
+        commands = self._service.commands
+        for row, count in enumerate(commands.activity.script_calls):
+            if count and (name := REDIS_ROWS[row]) in REDIS_COMMANDS:
+                totals[REDIS_COMMANDS[name], f"{name.upper()} in a script"] += count
+        for script, count in commands.scripts.cross_slot_calls.items():
+            totals[Finding.REDIS_SCRIPT, f"script {script.decode()}"] += count
         return totals
 
     def _note_session(self, session: Session) -> None:

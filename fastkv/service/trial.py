@@ -29,6 +29,7 @@ class Finding(Enum):
     HTTP_STREAM = True, "streamed HTTP scans", "refused without all_shards=true"
     REDIS_CLIENT = True, "Redis connections outside the cluster port", "they get MOVED; use a cluster client"
     REDIS_HOST = True, "Redis connections from hosts that never read the slots", "they get MOVED; use cluster mode"
+    REDIS_SCRIPT = True, "scripts that use keys of several slots", "refused, unless those slots stay on one shard"
     PINNED_CLIENT = True, "connections with follow_leader=False", "they get MOVED for the keys of other shards"
     UNKNOWN_CLIENT = False, "connections of older or other binary clients", "they must follow MOVED, as 0.5 does"
     HTTP_KEY = False, "HTTP requests on keys", "they must follow status 307, and send their credentials again"

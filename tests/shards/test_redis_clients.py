@@ -93,12 +93,12 @@ def test_a_refused_request_does_nothing(shards):
             lambda: client.mset({LOW: 1, "{f}": 1}),        # both are on this shard
             lambda: client.sinter(LOW, HIGH),               # it could stop at the first key
             lambda: client.eval("redis.call('set', '{b}', 1) redis.pcall('set', '{a}', 1)", 0),
-            client.pipeline().set(LOW, 1).set(HIGH, 1).execute,
+            client.pipeline().set(LOW, 1).set("{f}", 1).execute,
         ):
             with pytest.raises(redis.exceptions.ClusterCrossSlotError):
                 refused()
         with pytest.raises(redis.exceptions.MovedError):
-            client.pipeline().set(HIGH, 1).incr(HIGH).execute()
+            client.pipeline().set(LOW, 1).incr(HIGH).execute()
         assert client.dbsize() == 0
         first, moved, last = client.pipeline(transaction=False).incr(LOW).incr(HIGH).incr(LOW).execute(False)
         assert (first, type(moved), last) == (1, redis.exceptions.MovedError, 2)

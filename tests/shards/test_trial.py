@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import socket
@@ -21,6 +22,7 @@ from tests.shards.deployment import HIGH, cluster_port, states
 pytestmark = pytest.mark.e2e
 
 ROW = re.compile(r"^  (.+) \((\d+)\): .+\n    example: (.+)$", re.MULTILINE)
+CROSSING = "redis.call('keys', '*') redis.call('get', '{a}') redis.call('get', '{b}')"
 
 
 def report(deployment):
@@ -63,6 +65,8 @@ def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
     with redis_client(third) as client, subscribed(redis_client(third), "__keyspace@*", kind="psubscribe"):
         client.scan(), client.keys(), client.dbsize(), client.script_load("return 1"), client.publish("news", "")
         client.flushall()
+        client.eval("redis.call('get', '{b}1') redis.call('get', '{b}2')", 0)
+        client.eval(CROSSING, 0)
     with socket.create_connection((HOST, cluster_port(third)), TIMEOUT_S, ("127.0.0.2", 0)) as plain:
         plain.sendall(b"GET user:1\r\n")
         assert plain.recv(100) == b"$-1\r\n"
@@ -73,11 +77,12 @@ def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
         Finding.HTTP_KEY: 3,
         Finding.HTTP_SCAN: 3,
         Finding.DELETION: 2,
-        Finding.REDIS_KEYSPACE: 4,
+        Finding.REDIS_KEYSPACE: 5,
     }
     text, findings = report(deployment)
     assert counts(findings) == expected
     assert re.fullmatch(r"prefix 'flags/' from 127.0.0.1:\d+, on node-3", findings[Finding.WATCH][1])
+    assert findings[Finding.REDIS_SCRIPT][1].startswith(f"script {hashlib.sha1(CROSSING.encode()).hexdigest()}, on ")
     assert text.index("will fail") < text.index("watches of") < text.index("will change") < text.index("HTTP requests")
 
     third.stop()

@@ -11,6 +11,7 @@ from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.declared_slot cimport declared_slot
 from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value, id_of
 from fastkv._core.state.shards.slots cimport NO_SLOT, UNCHECKED, hash_slot, join_slots
@@ -18,7 +19,7 @@ from fastkv._core.state.shards.slots cimport NO_SLOT, UNCHECKED, hash_slot, join
 import struct
 
 from fastkv._core.redis.errors import CROSS_SLOT, WRONG_TYPE, Abort, ReplyError, over_limit
-from fastkv._core.redis.key_specs import ONE_KEY, CountedKeys, KeyRange as KeyPositions
+from fastkv._core.redis.key_specs import ONE_KEY, CountedKeys
 from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
@@ -110,16 +111,8 @@ cdef int enter_slot(Context c, int slot) except -1:
 
 cdef int check_declared_slots(Context c, Command command, Arguments arguments) except -1:
     """Check all keys before a command runs, so that a refusal does not depend on the data."""
-    cdef int slot = c.slot
-    if isinstance(command.keys, CountedKeys) or not command.keys.is_movable:
-        counted = command.keys.counted_positions(arguments) if command.keys.is_movable else ()
-        for positions in (KeyPositions.find(command.keys, range(arguments.count)), counted):
-            for i in positions:
-                slot = join_slots(slot, hash_slot(arguments.at(i)))
-    else:
-        for key in command.keys.find(arguments) or ():
-            slot = join_slots(slot, hash_slot(borrow(key)))
-    return 0 if slot == NO_SLOT else enter_slot(c, slot)
+    cdef int slot = declared_slot(command.keys, arguments)
+    return 0 if slot == NO_SLOT else enter_slot(c, join_slots(c.slot, slot))
 
 
 cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:

@@ -1,6 +1,6 @@
 # Sends a connection's commands to the engine, and puts their replies in order. See dispatcher.pyx.
 
-from libc.stdint cimport uint16_t
+from libc.stdint cimport uint16_t, uint32_t
 
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.internal_key cimport Key
@@ -28,6 +28,7 @@ cdef class Dispatcher(BaseConnection):
     cdef bint keeps_pops            # server.redis_pop_recovery
     cdef Pipeline pipeline
     cdef readonly MultiQueue queue
+    cdef uint32_t withheld          # how many of the last queued commands have no reply yet
     cdef bint finds_elements        # its last blocking command did not have to wait
     cdef readonly object blocked    # the `BlockedCommand` of the oldest request, or None
     cdef bint is_muted              # CLIENT REPLY suppresses the reply to the only request
@@ -41,6 +42,10 @@ cdef class Dispatcher(BaseConnection):
     # Append a reply after those of all requests, or as that of the oldest.
     cdef int reply_last(self, Key reply) except -1
     cdef int reply_first(self, Key reply) except -1
+    # Reply to the `withheld` commands, because EXEC does not follow directly.
+    cdef int confirm_queued(self) except -1
+    # Write the replies of a transaction: to `withheld` commands, and then to its EXEC.
+    cdef int reply_to_exec(self, uint32_t withheld, bytes reply) except -1
 
     # The subclass implements these.
     # Return the form of an error reply that is safe to send now. It may be empty, to be sent later.

@@ -10,6 +10,9 @@
 
 Everything else, including most errors, is left to the owner (`api/redis/server.py`), one command at a time.
 
+A shard checks the slot of a command when it is queued, and again at EXEC. Clients expect both checks to agree if they
+send the whole transaction at once. So QUEUED is *withheld* until the result of that EXEC is known (docs/adr/0113).
+
 A connection that uses stale reads still reads its own writes. A follower may answer a write before applying it, so
 reads after a write are linearizable until one of them is answered.
 
@@ -33,6 +36,7 @@ from fastkv._core.redis.command_table cimport EXEC_METRIC, MULTI_METRIC, find_co
 from fastkv._core.redis.context cimport (
     AFTER_BLOCK, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS_ELEMENTS, RUNS_SCRIPT, SCANS, WRITES,
 )
+from fastkv._core.redis.declared_slot cimport declared_slot
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.multi_queue cimport MultiQueue
 from fastkv._core.redis.pipeline cimport (
@@ -43,11 +47,12 @@ from fastkv._core.redis.requests cimport (
     WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed,
 )
 from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.state.shards.slots cimport MANY_SLOTS, NO_SLOT, Slots
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.marks import mark
 from fastkv._core.redis.commands import load
-from fastkv._core.redis.errors import ReplyError
+from fastkv._core.redis.errors import DISCARDED, ReplyError
 from fastkv._core.redis.requests import decode_list
 
 cdef enum:
@@ -61,6 +66,7 @@ load()
 cdef Command PUBLISH = find_command(b"publish", 7), SELECT = find_command(b"select", 6), PING = find_command(b"ping", 4)
 cdef Command OBJECT = find_command(b"object", 6)
 cdef Arguments PLACEHOLDER = Arguments([b"ping"])
+cdef bytes QUEUED = b"+QUEUED\r\n"
 
 
 cdef class Dispatcher(BaseConnection):
@@ -139,10 +145,27 @@ cdef class Dispatcher(BaseConnection):
         if status == Status.PERMISSION_DENIED:
             self.owner.denied(self.session, text, request.metric)
         cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION or self.is_muted)
-        self.reply_first(borrow(error))
+        self.reply_to_exec(request.withheld, error)
         return finish_oldest(self, status)
 
+    cdef int confirm_queued(self) except -1:
+        cdef bytes replies = QUEUED * self.withheld
+        self.withheld = 0
+        return self.reply_last(borrow(replies))
+
+    cdef int reply_to_exec(self, uint32_t withheld, bytes reply) except -1:
+        cdef bytes each = QUEUED
+        cdef uint32_t _
+        if withheld and reply.startswith(b"-MOVED "):
+            each = reply
+            reply = b"-%b\r\n" % DISCARDED
+        for _ in range(withheld):
+            self.reply_first(borrow(each))
+        return self.reply_first(borrow(reply))
+
     cdef int reply_last(self, Key reply) except -1:
+        if self.withheld:
+            self.confirm_queued()
         if self.pipeline.stage == EMPTY:
             return self.reply_first(reply)
         count_if_error(self, reply)
@@ -403,7 +426,9 @@ cdef Verdict open_queue(Dispatcher self) except *:
 
 
 cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes) except *:
-    if command is SELECT:
+    cdef Slots slots = self.commands.engine.workspace.table.slots
+    cdef int slot = NO_SLOT if slots is None else declared_slot(command.keys, arguments)
+    if command is SELECT or slot != NO_SLOT and slots.status_of(slot) != Status.OK:
         return FOR_OWNER
     if self.queue.length + nbytes > self.queue.short_bytes:
         self.queue.needs_session = True
@@ -417,13 +442,17 @@ cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments,
         write_borrowed(self.queue, arguments)
         self.queue.count += 1
         self.queue.argument_count += arguments.count
+        self.queue.add_slot(slot)
     self.queue.message_count += command is PUBLISH
     if command is PUBLISH or command.traits & LOCAL:
         self.queue.local_count += 1
     else:
         self.queue.traits, self.state.used_db = self.queue.traits | command.traits, True
     count_untimed(self, command.metric, Status.OK)      # EXEC has its latency
-    self.reply_last(borrow(b"+QUEUED\r\n"))
+    if slot == NO_SLOT or self.queue.has_failed:
+        self.reply_last(borrow(QUEUED))
+    else:
+        self.withheld += 1
     return DISPATCHED
 
 
@@ -432,7 +461,7 @@ cdef Verdict send_queue(Dispatcher self) except *:
     cdef bint has_script = may_publish(queue.traits)
     cdef bint logs_messages = queue.message_count and (has_script or self.state.route == BY_LOG)
     cdef bint writes = queue.traits & WRITES != 0 or logs_messages
-    if not queue.is_open or queue.needs_session:
+    if not queue.is_open or queue.needs_session or queue.slot == MANY_SLOTS:
         return FOR_OWNER
     if queue.local_count == queue.count and self.pipeline.stage == EMPTY:
         return FOR_OWNER            # it needs no leader
@@ -440,7 +469,10 @@ cdef Verdict send_queue(Dispatcher self) except *:
         return AFTER_MESSAGES
     if not has_room(self, writes, queue.length):
         return NOT_YET
-    if add_request(self, TRANSACTION, EXEC_METRIC, writes, queue.length, None) != NULL:
+    cdef Request* request = add_request(self, TRANSACTION, EXEC_METRIC, writes, queue.length, None)
+    if request != NULL:
+        request.withheld = self.withheld
+        self.withheld = 0
         if queue.traits & RUNS_SCRIPT:
             for arguments in queue.commands():
                 note_script(self, command_of(arguments), arguments)
@@ -541,7 +573,7 @@ cdef int answer_oldest(Dispatcher self, uint16_t status, Key reply) except -1:
     if request.kind == MESSAGE:
         return publish_oldest(self)
     if request.kind == TRANSACTION:
-        write_transaction(self, status, reply)
+        write_transaction(self, request.withheld, status, reply)
     elif status == Status.OK and (request.ticket or request.kind == MIGHT_BLOCK):
         write_popped(self, request, reply)
     else:
@@ -556,7 +588,7 @@ cdef int publish_oldest(Dispatcher self) except -1:
     return finish_oldest(self, Status.PERMISSION_DENIED if reply.startswith(b"-") else Status.OK)
 
 
-cdef int write_transaction(Dispatcher self, uint16_t status, Key payload) except -1:
+cdef int write_transaction(Dispatcher self, uint32_t withheld, uint16_t status, Key payload) except -1:
     cdef list messages = self.pipeline.messages.pop(self.pipeline.head, None) if self.pipeline.messages else None
     cdef list replies
     cdef bytes whole
@@ -568,8 +600,10 @@ cdef int write_transaction(Dispatcher self, uint16_t status, Key payload) except
             replies[position] = self.owner.publish(self.session, channel, message)
         whole = b"".join([b"*%d\r\n" % len(replies), *replies])
     else:
+        if withheld:
+            self.reply_to_exec(withheld, b"")
         return write_array(self, payload)
-    return self.reply_first(borrow(whole))
+    return self.reply_to_exec(withheld, whole)
 
 
 cdef int write_array(Dispatcher self, Key encoded_list) except -1:

@@ -31,7 +31,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 from fastkv._core.state.memory.prefetch cimport prefetch_span
 from fastkv._core.state.pages cimport is_private
-from fastkv._core.state.shards.slots cimport NO_SLOT
+from fastkv._core.state.shards.slots cimport NO_SLOT, hash_slot
 
 import logging
 
@@ -324,7 +324,8 @@ cdef class Engine:
             if watch.nbytes <= WATCH_HEADER_BYTES:
                 continue            # the empty key never exists
             key = skip(watch, WATCH_HEADER_BYTES)
-            self.context.check_slot(key)
+            if workspace.table.slots is not None and not workspace.table.slots.has(hash_slot(key)):
+                return False        # its new shard may have changed it
             key = to_internal(watch.at[8], key.at, key.nbytes, &self.context.key_buffer)
             value = workspace.find(key)
             change = workspace.changes.find(key)

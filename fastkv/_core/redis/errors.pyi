@@ -3,6 +3,7 @@ NOT_AN_INTEGER: bytes
 NOT_A_FLOAT: bytes
 NO_SUCH_KEY: bytes
 CROSS_SLOT: bytes
+DISCARDED: bytes
 WRONG_TYPE: bytes
 
 class ReplyError(Exception):

@@ -8,6 +8,7 @@ NOT_AN_INTEGER = b"ERR value is not an integer or out of range"
 NOT_A_FLOAT = b"ERR value is not a valid float"
 NO_SUCH_KEY = b"ERR no such key"
 CROSS_SLOT = b"CROSSSLOT Keys in request don't hash to the same slot"
+DISCARDED = b"EXECABORT Transaction discarded because of previous errors."
 WRONG_TYPE = b"WRONGTYPE Operation against a key holding the wrong kind of value"
 
 

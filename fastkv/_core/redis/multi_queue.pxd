@@ -3,6 +3,7 @@
 cimport cython
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.state.shards.slots cimport NO_SLOT, join_slots
 
 
 @cython.final
@@ -11,6 +12,7 @@ cdef class MultiQueue(WriteBuffer):
     cdef readonly bint has_failed   # a command was refused, so EXEC does nothing
     cdef bint needs_session         # the connection cannot send it to the engine as it is
     cdef public int db              # of the last valid SELECT, or -1. It is selected only if EXEC succeeds
+    cdef readonly int slot          # on a shard, of the commands before any failure; see `shards/slots.pxd`
     cdef int traits                 # of the commands that need state, unless `needs_session`
     cdef readonly Py_ssize_t count
     cdef Py_ssize_t argument_count
@@ -22,7 +24,12 @@ cdef class MultiQueue(WriteBuffer):
     cpdef list commands(self)
     cpdef bytes exceeded_limit(self, Py_ssize_t text_bytes, Py_ssize_t argument_count)
 
+    cdef inline void add_slot(self, int slot) noexcept:
+        if slot != NO_SLOT:
+            self.slot = join_slots(self.slot, slot)
+
     cdef inline void reset(self) noexcept:
         self.is_open = self.has_failed = self.needs_session = False
         self.length = self.count = self.argument_count = self.local_count = self.message_count = 0
         self.traits, self.db = 0, -1
+        self.slot = NO_SLOT

@@ -50,16 +50,19 @@ cdef class MultiQueue(WriteBuffer):
             return refusal(Limit.REQUEST_MEMORY, nbytes, self.memory_limit_bytes)
         return None
 
-    def append(self, list arguments not None):
+    def append(self, list arguments not None, int slot):
         """Add a command that exceeds no limit, and leave EXEC to the session."""
         write_arguments(self, arguments)
         self.count += 1
         self.argument_count += len(arguments)
+        self.add_slot(slot)
         self.needs_session = True
 
     def open(self, *, bint has_failed=False):
         """Begin a transaction whose EXEC is left to the session, and drop any commands."""
+        cdef int slot = self.slot   # as in Redis, EXEC reports a wrong slot before a failure
         self.close()
+        self.slot = slot
         self.is_open, self.needs_session, self.has_failed = True, True, has_failed
 
     def close(self):

@@ -34,6 +34,7 @@ cdef struct Request:
     Py_ssize_t start                # of its record
     Py_ssize_t trailer_start        # of the replies that this node has for the commands after it
     uint64_t ticket                 # of a kept pop, or 0
+    uint32_t withheld               # for a transaction; see `Dispatcher.withheld`
     uint32_t received_us
     uint16_t metric
     uint8_t kind

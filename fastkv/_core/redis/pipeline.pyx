@@ -50,7 +50,7 @@ cdef class Pipeline(Member):
     cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, uint32_t received_us) except NULL:
         invariant(self.stage == JOINED or self.head == self.end, "a request was added to a pipeline in flight")
         cdef Request* request = <Request*>self.requests.extend(sizeof(Request))
-        request[0] = Request(self.records.length, self.trailers.length, 0, received_us, metric, kind, db)
+        request[0] = Request(self.records.length, self.trailers.length, 0, 0, received_us, metric, kind, db)
         self.end += 1
         return request
 

@@ -35,7 +35,7 @@ from fastkv._core.redis.dispatcher cimport AFTER_MESSAGES, DISPATCHED, Dispatche
 from fastkv._core.redis.multi_queue cimport MultiQueue
 from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
 from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.redis.slices cimport is_option
 
 from fastkv._core.frontend.resp import RespProtocolError
 
@@ -125,6 +125,7 @@ cdef class RedisConnection(Dispatcher):
     cdef Rejection rejection            # None while SERVING and CLOSING
     cdef bytes last_words               # the reply to invalid input, which follows all others; or None
     cdef Burst burst
+    cdef uint32_t owner_withheld        # `withheld` for the EXEC that the owner is executing
     cdef bint is_yielding               # a slice was used up, and `_resume` is scheduled
     cdef int slice_commands             # that this node has executed itself since the last yield
     cdef bint eof                       # the client has shut down its sending side
@@ -148,6 +149,8 @@ cdef class RedisConnection(Dispatcher):
             raise AssertionError(f"a connection cannot go from {Phase(self.phase).name} to {Phase(phase).name}")
         invariant((rejection is None) == (phase in (SERVING, CLOSING)), "a rejection does not match its phase")
         self.phase, self.rejection = phase, rejection
+        if self.withheld:
+            self.confirm_queued()
         return 0 if self.may_wait else self.stop_waiting()
 
     @property
@@ -302,6 +305,8 @@ cdef class RedisConnection(Dispatcher):
         except RespProtocolError as error:
             self.move(CLOSING)
             self.last_words = self.owner.protocol_error(self, str(error))
+        if self.withheld and not self.reader.complete:
+            self.confirm_queued()
         if self.reader.end - self.reader.start <= READ_BYTES:
             self.reader.compact()
         if not self.eof:
@@ -393,7 +398,7 @@ cdef class RedisConnection(Dispatcher):
             self.owner.order_script(self)
             return False
         else:
-            self.pass_to_owner()
+            self.pass_to_owner(is_exec)
         if is_exec:
             self.burst.is_transaction, self.burst.has_exec = is_last and not self.burst.has_exec, True
         # Closing the connection after an oversized request would make the client resend the commands before it.
@@ -401,13 +406,18 @@ cdef class RedisConnection(Dispatcher):
         self.slice_commands += self.pipeline.stage == EMPTY
         return True
 
-    cdef int pass_to_owner(self) except -1:
+    cdef int pass_to_owner(self, bint is_exec) except -1:
         """Only the owner knows what a refusal means for its transaction, so it also gets the commands to refuse."""
         cdef uint16_t status = Status.OK
         if self.limited and not self.begin_request():
             status = Status.OVERLOADED
         if self.reader.oversized:
             status = Status.FRAME_TOO_LARGE
+        if is_exec:
+            self.owner_withheld = self.withheld
+            self.withheld = 0
+        elif self.withheld:
+            self.confirm_queued()
         arguments = self.reader.argument_list()
         self.reader.advance()
         self.wait(NOTHING, OWNER)
@@ -559,7 +569,8 @@ cdef class RedisConnection(Dispatcher):
         else:
             self.end_request()
             data = self.without_resend(b"" if last else data)
-            self.reply_first(borrow(data))
+            self.reply_to_exec(self.owner_withheld, data)
+            self.owner_withheld = 0
         self.flush()
 
     @property

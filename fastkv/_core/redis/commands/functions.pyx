@@ -14,7 +14,9 @@ from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.commands.scripting cimport MAX_SHEBANG_BYTES, Scripts, to_key_count
+from fastkv._core.redis.commands.scripting cimport (
+    MAX_SHEBANG_BYTES, Scripts, check_flags, run_with_flags, to_flags, to_key_count,
+)
 from fastkv._core.redis.context cimport Context, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 
@@ -301,16 +303,15 @@ cdef int manage(Context c, Arguments arguments) except -1:
 
 cdef int fcall(Context c, Arguments arguments) except -1:
     cdef Scripts scripts = <Scripts>c.shared.scripts
-    cdef bint was_read_only = c.read_only
     cdef bytes record = None
     if arguments.at(1).nbytes <= MAX_NAME_BYTES:
         record = c.workspace.read(function_key(arguments[1]))
     if record is None:
         raise ReplyError(NOT_FOUND)
-    name, library, digest, *flags = record.split()
+    name, library, digest, *flag_names = record.split()
+    cdef int flags = to_flags(flag_names)
     cdef int64_t key_count = to_key_count(arguments, b"ERR Bad number of keys provided")
-    if not c.command.traits & WRITES and b"no-writes" not in flags:
-        raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
+    check_flags(c, flags)
     cdef Interpreter interpreter = scripts.take_interpreter()
     try:
         loaded = interpreter.libraries.get(digest)
@@ -318,10 +319,9 @@ cdef int fcall(Context c, Arguments arguments) except -1:
             if (source := source_of(c, library.decode())) is None:      # deleted while this read has paused
                 raise ReplyError(NOT_FOUND)
             loaded = load_into(c, interpreter, source)
-        c.read_only, c.in_script = was_read_only or b"no-writes" in flags, True
-        return interpreter.execute(c, name, loaded[0], arguments, key_count)
+        return run_with_flags(c, interpreter, name, loaded[0], flags, arguments, key_count)
     finally:
-        c.read_only, c.in_script, scripts.interpreter = was_read_only, False, interpreter
+        scripts.interpreter = interpreter
 
 
 cdef CommandGroup commands = CommandGroup("scripting")

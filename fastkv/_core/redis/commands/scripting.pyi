@@ -2,6 +2,7 @@ from typing import final
 
 MAX_SCRIPTS: int
 MAX_SCRIPT_BYTES: int
+MAX_CROSS_SLOT_NAMES: int
 NO_KEYS: tuple[int, int, int]
 
 def declares_no_writes(source: bytes) -> bool: ...
@@ -14,6 +15,7 @@ class Scripts:
     nbytes: int
     evicted: int
     budget_bytes: int
+    cross_slot_calls: dict[bytes, int]
     def __len__(self) -> int: ...
     def add(self, source: bytes) -> bytes: ...
     def load(self, source: bytes) -> bytes: ...

@@ -11,6 +11,7 @@ from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.lua.interpreter cimport Interpreter
+from fastkv._core.redis.lua.script_slots cimport ScriptSlots
 from fastkv._core.redis.workspace cimport Pages, Workspace
 
 import hashlib
@@ -24,6 +25,9 @@ MAX_SCRIPTS = 10_000
 MAX_SCRIPT_BYTES = 32 << 20
 """The limit on the total source size. Beyond either limit, the least recently used script is evicted."""
 
+MAX_CROSS_SLOT_NAMES = 100
+
+cdef dict FLAG_BITS = {b"no-writes": NO_WRITES, b"no-cluster": NO_CLUSTER, b"allow-cross-slot-keys": CROSSES_SLOTS}
 cdef bytes NOT_CACHED = b"NOSCRIPT No matching script. Please use EVAL."
 
 
@@ -38,13 +42,15 @@ cdef class Script:
         words = self.source[:end].split()
         if words[0] != b"#!lua":
             raise ReplyError(b"ERR Unexpected engine in script shebang: " + words[0])
+        names = []
         for option in words[1:]:
             if not option.startswith(b"flags="):
                 raise ReplyError(b"ERR Unknown lua shebang option: " + option)
             for flag in option[6:].split(b",") if option[6:] else ():
                 if flag not in FLAGS:
                     raise ReplyError(b"ERR Unexpected flag in script shebang: " + flag)
-                self.no_writes |= flag == b"no-writes"
+                names.append(flag)
+        self.flags = to_flags(names)
         self.code_offset = end
         return 0
 
@@ -58,7 +64,7 @@ def declares_no_writes(bytes source not None):
             script.parse_shebang()
     except ReplyError:
         return False
-    return script.no_writes
+    return script.flags & NO_WRITES != 0
 
 
 @cython.final
@@ -67,6 +73,7 @@ cdef class Scripts:
 
     def __cinit__(self):
         self.cached, self.budget_bytes = OrderedDict(), MAX_SCRIPT_BYTES
+        self.cross_slot_calls = {}
 
     def __len__(self):
         return len(self.cached)
@@ -108,6 +115,7 @@ cdef class Scripts:
         if script is None:
             script = Script.__new__(Script)
             script.name, script.source = name, source
+            script.flags = CROSSES_SLOTS        # as in Redis, unless it has a shebang
         return script
 
     cdef bytes keep(self, Script script):
@@ -145,10 +153,51 @@ cdef int64_t to_key_count(Arguments arguments, bytes message) except -1:
     return key_count
 
 
-cdef int evaluate(Context c, Arguments arguments, bint by_name, bint read_only) except -1:
+cdef int to_flags(list names) except -1:
+    cdef int flags = 0
+    for name in names:
+        flags |= FLAG_BITS.get(name, 0)
+    return flags
+
+
+cdef int check_flags(Context c, int flags) except -1:
+    if flags & NO_CLUSTER and c.workspace.table.slots is not None:
+        raise ReplyError(b"ERR Can not run script on cluster, 'no-cluster' flag is set.")
+    if not c.command.traits & WRITES and not flags & NO_WRITES:
+        raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
+    return 0
+
+
+cdef int run_with_flags(
+    Context c, Interpreter interpreter, bytes name, int function, int flags, Arguments arguments, int64_t key_count,
+) except -1:
+    cdef bint was_read_only = c.read_only
+    cdef int slot = c.slot
+    cdef ScriptSlots slots = None if c.workspace.table.slots is None else ScriptSlots(c, flags & CROSSES_SLOTS)
+    c.read_only |= flags & NO_WRITES or not c.command.traits & WRITES
+    c.in_script = True
+    interpreter.slots = slots
+    try:
+        return interpreter.execute(c, name, function, arguments, key_count)
+    finally:
+        c.read_only = was_read_only
+        c.in_script = False
+        c.slot = slot
+        if slots is not None and slots.has_crossed and not c.workspace.table.slots.is_partial:
+            count_crossing((<Scripts>c.shared.scripts).cross_slot_calls, name)
+
+
+cdef int count_crossing(dict calls, bytes name) except -1:
+    """Count a call that a split could break. An attempt that restarts, as after a read from disk, counts too."""
+    if name not in calls and len(calls) >= MAX_CROSS_SLOT_NAMES:
+        name = b"..."
+    calls[name] = calls.get(name, 0) + 1
+    return 0
+
+
+cdef int evaluate(Context c, Arguments arguments, bint by_name) except -1:
     cdef Scripts scripts = <Scripts>c.shared.scripts
     cdef bytes given = arguments[1]
-    cdef bint was_read_only = c.read_only
     cdef Interpreter interpreter
     cdef int64_t key_count
     cdef Script script
@@ -164,28 +213,19 @@ cdef int evaluate(Context c, Arguments arguments, bint by_name, bint read_only) 
     try:
         function = compile_script(interpreter, c.workspace, script)
         scripts.keep(script)
-        if read_only and script.code_offset and not script.no_writes:
-            raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
-        c.read_only, c.in_script = was_read_only or read_only or script.no_writes, True
-        return interpreter.execute(c, script.name, function, arguments, key_count)
+        if script.code_offset:
+            check_flags(c, script.flags)
+        return run_with_flags(c, interpreter, script.name, function, script.flags, arguments, key_count)
     finally:
-        c.read_only, c.in_script, scripts.interpreter = was_read_only, False, interpreter
+        scripts.interpreter = interpreter
 
 
 cdef int eval_source(Context c, Arguments arguments) except -1:
-    return evaluate(c, arguments, False, False)
-
-
-cdef int eval_ro(Context c, Arguments arguments) except -1:
-    return evaluate(c, arguments, False, True)
+    return evaluate(c, arguments, False)
 
 
 cdef int evalsha(Context c, Arguments arguments) except -1:
-    return evaluate(c, arguments, True, False)
-
-
-cdef int evalsha_ro(Context c, Arguments arguments) except -1:
-    return evaluate(c, arguments, True, True)
+    return evaluate(c, arguments, True)
 
 
 cdef CommandGroup commands = CommandGroup("scripting")
@@ -193,11 +233,11 @@ commands.add(
     eval_source, -3, WRITES | NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
     "EVAL script count key … argument …: run a Lua script.")
 commands.add(
-    eval_ro, -3, NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    eval_source, -3, NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
     "EVAL_RO script count key … argument …: run a Lua script that only reads.")
 commands.add(
     evalsha, -3, WRITES | NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
     "EVALSHA sha1 count key … argument …: run a cached Lua script.")
 commands.add(
-    evalsha_ro, -3, NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    evalsha, -3, NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
     "EVALSHA_RO sha1 count key … argument …: run a cached Lua script that only reads.")

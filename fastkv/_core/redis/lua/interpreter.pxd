@@ -7,6 +7,7 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.lua.capi cimport Function
 from fastkv._core.redis.lua.limits cimport Vm
+from fastkv._core.redis.lua.script_slots cimport ScriptSlots
 from fastkv._core.redis.workspace cimport Pages
 
 
@@ -33,6 +34,7 @@ cdef class Interpreter:
     cdef dict libraries             # by the SHA-1 of the source: the result of `load_library`
     cdef size_t base_bytes          # the memory of the libraries and the compiled scripts
     cdef Context context
+    cdef ScriptSlots slots          # None unless the script runs on a shard
     cdef Arguments called           # of the command that the script calls
     cdef Pages meter
     cdef object interruption

@@ -127,6 +127,8 @@ cdef const char* execute_command(State L, Run* run, size_t* nbytes) noexcept wit
         if refused != NULL:
             nbytes[0] = strlen(refused)
             return refused
+        if (<Interpreter>run.vm.owner).slots is not None:
+            (<Interpreter>run.vm.owner).slots.enter(c, command, arguments)
         if c.shared.activity.on_script_command is not None:
             c.note_called(arguments)
         c.reply.protocol = run.script_protocol

@@ -5,7 +5,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memchr, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u16, load_u32
 from fastkv._core.internal_key cimport Key
 
@@ -58,6 +58,12 @@ cdef class Slots:
     def serves(self, bytes key not None):
         """Return whether a user key is in one of the slots."""
         return self.has(hash_slot(Key(key, len(key))))
+
+    def status(self, int slot):
+        """Return the Status for a request on a slot, or on MANY_SLOTS. A request on NO_SLOT is always served."""
+        if not MANY_SLOTS <= slot < SLOT_COUNT:
+            raise ValueError(f"invalid hash slot {slot}")
+        return Status.OK if slot == NO_SLOT else self.status_of(slot)
 
     def filter_items(self, bytes items not None):
         """Return those items of `TableView.scan` that are served, and their number."""

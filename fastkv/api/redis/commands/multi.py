@@ -7,6 +7,9 @@ EXEC sends the queued commands to the engine as one request, with the watched ke
 watched. Session commands, such as PUBLISH, run after the transaction has committed. SELECT runs in both places.
 In a transaction with a script, the engine also executes PUBLISH, so that all messages keep their order.
 
+As in Redis Cluster, a shard checks the slot of each command when it is queued, and that of the whole queue at EXEC.
+Watched keys may be in any of its slots, and count as changed once their slot has moved.
+
 Clients send a whole transaction before they read a reply. So any command rejected between WATCH and EXEC makes EXEC
 fail.
 """
@@ -18,6 +21,10 @@ from contextlib import nullcontext, suppress
 from typing import NamedTuple
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.declared_slot import declared_slot
+from fastkv._core.redis.errors import CROSS_SLOT, DISCARDED
+from fastkv._core.redis.key_specs import NO_KEYS
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import Command, find, with_session
@@ -29,7 +36,6 @@ from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.slots import check_slot
 from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.slices import SMALL_STEPS, pause
@@ -55,18 +61,32 @@ async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
     return OK
 
 
-def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
+def check_command_slot(session: Session, command: Command, arguments: list[bytes]) -> int:
+    """Return the slot of a command after MULTI, for `queue`. Raise CommandError unless this shard serves it."""
+    keys = NO_KEYS if session.service.shards.local.slots is None else command.routing_keys
+    slot = declared_slot(keys, Arguments(arguments if keys is not NO_KEYS else ()))
+    _require_slot(session, slot)
+    return slot
+
+
+def _require_slot(session: Session, slot: int) -> None:
+    slots = session.service.shards.local.slots
+    status = Status.OK if slots is None else Status(slots.status(slot))
+    if status != Status.OK:
+        text = CROSS_SLOT if status == Status.CROSS_SLOT else session.service.shards.redis_error(slot)
+        raise CommandError(text.decode(), status.name)
+
+
+def queue(session: Session, command: Command, arguments: list[bytes], slot: int) -> Reply:
     """Queue a command that the connection has not queued itself."""
     if command.permission:      # as in Redis, the whole transaction then fails
         session.require_permission(command.permission)
     if command.in_engine:
         session.require_db()
-    if command.name == "spublish":
-        check_slot(session, arguments[1:2])
     if problem := session.queue.exceeded_limit(sum(map(len, arguments)), len(arguments)):
         raise CommandError(f"ERR {problem.decode()}")
     if not session.queue.has_failed:
-        session.queue.append(arguments)
+        session.queue.append(arguments, slot)
     if command.name == "select":
         with suppress(CommandError):        # EXEC reports the error
             session.queue.db = session.run_local(arguments)[1]
@@ -143,9 +163,14 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
         raise CommandError("ERR EXEC without MULTI")
     commands, watched = session.queue.commands(), session.watched
     has_failed, changes_db = session.queue.has_failed, session.queue.db not in (-1, session.state.db)
-    session.reset_transaction()
+    try:
+        _require_slot(session, session.queue.slot)
+    except CommandError as error:
+        raise aborted(error) from None
+    finally:
+        session.reset_transaction()
     if has_failed or watched.has_failed:
-        raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        raise CommandError(DISCARDED.decode())
     steps, distinct = list[Step](), dict[str, Command]()
     for arguments in commands:
         command = find(table, arguments)
@@ -222,13 +247,15 @@ def aborted(error: CommandError) -> CommandError:
 async def _run_on_session(session: Session, steps: Sequence[Step], replies: list[Reply], budget: ReplyBudget) -> None:
     """Run the session commands after the transaction has committed, and store their results in `replies`."""
     dropped = CommandError("ERR the command was executed, but its reply exceeds the size limit of the EXEC reply")
+    moved = CommandError("NOTDONE the channel's slot has moved during EXEC; send only this command again", "MOVED")
     for index, step in enumerate(steps):
         if not step.on_session:
             continue
         try:
             replies[index] = await step.command.run(session, step.arguments)
         except CommandError as error:
-            replies[index] = without_retry(error).with_traceback(None)
+            # MOVED would make a client repeat a transaction that has committed.
+            replies[index] = moved if error.code == Status.MOVED.name else without_retry(error).with_traceback(None)
         try:
             budget.add(replies[index])
         except LimitExceeded:
