@@ -1,4 +1,4 @@
-# Envoy's Redis proxy in front of shards, for clients that know nothing of Redis Cluster. See docs/scale-out.md.
+# Envoy's Redis proxy in front of shards, for clients that know nothing of Redis Cluster. See docs/envoy.md.
 # It logs in for its clients, so run it beside the application. Adapt the addresses, the user and the two files.
 static_resources:
   listeners:
@@ -16,6 +16,17 @@ static_resources:
                   op_timeout: 15s             # outlasts a node's own timeouts, whose errors tell the outcome
                   enable_redirection: true    # follows MOVED during a split
                   dns_cache_config: {name: fastkv, dns_lookup_family: V4_PREFERRED}     # MOVED may name a host
+                faults:                       # Envoy would send WATCH and EXEC on different connections
+                  - {fault_type: ERROR, commands: [watch], fault_enabled: {default_value: {numerator: 100}}}
+                custom_commands: [
+                  # Envoy would split these by key, so they would not be atomic.
+                  del, mget, mset, touch, unlink,
+                  # Envoy would omit these from a transaction, and commit the rest. The nodes refuse the unsafe ones.
+                  blmove, blmpop, blpop, brpop, brpoplpush, bzmpop, bzpopmax, bzpopmin, delex, delifeq, digest,
+                  eval_ro, evalsha_ro, exists, expiretime, fcall, fcall_ro, hgetdel, hgetex, hsetex, lcs, lmpop,
+                  memory, move, msetex, pexpiretime, restore-asking, scan, select, sintercard, spublish, xackdel,
+                  xdelex, xgroup, xinfo, xread, xreadgroup, xsetid, zintercard, zmpop,
+                ]
   clusters:
     - name: fastkv
       connect_timeout: 5s
@@ -38,7 +49,9 @@ static_resources:
       typed_extension_protocol_options:
         envoy.filters.network.redis_proxy:
           "@type": type.googleapis.com/envoy.extensions.filters.network.redis_proxy.v3.RedisProtocolOptions
-          auth_username: {inline_string: app}
+          # The user is `app`. Keep this login and its prefix, even without authentication: it tells the nodes that
+          # clients share the connection. Without it, one client's SELECT would move the others to its database.
+          auth_username: {inline_string: "proxy\tapp"}
           auth_password: {filename: /etc/envoy/password}      # without a line break
       transport_socket:
         name: envoy.transport_sockets.tls

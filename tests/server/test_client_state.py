@@ -166,7 +166,8 @@ KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
 FIELDS = {
     Session: "clients command connection id info queue service state subscriber watched",
     RunningCommand: "deadline held",
-    ClientInfo: "library library_version local_port name on_cluster_port on_sentinel_port peer started_at sync_options",
+    ClientInfo: "library library_version local_port name on_cluster_port on_sentinel_port peer proxy_stage "
+    "started_at sync_options",
     Subscriber: "_id _info _registry _subscribed_bytes _unconfirmed connection names",
     WatchedKeys: "revisions",
     Tracker: "client id mode pending permissions prefixes redirect",

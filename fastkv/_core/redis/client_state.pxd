@@ -31,6 +31,7 @@ cdef class ClientState:
     cdef public bint used_db            # it has selected a database or accessed a key
     cdef public bint db_unknown         # it may assume that another database is selected, so commands on keys fail
     cdef public bint replies_off, skip_next_reply
+    cdef public frozenset checked       # the names of further commands that only the session may admit, or None
     cdef public bytes last_command      # for CLIENT LIST
     cdef public bytes label             # its address, user and name, for the slow log of any node
     cdef public uint64_t publish_after  # the log index that a node must have applied to deliver its messages

@@ -22,6 +22,7 @@ class ClientState:
     db_unknown: bool
     replies_off: bool
     skip_next_reply: bool
+    checked: frozenset[bytes] | None
     last_command: bytes
     label: bytes
     publish_after: int

@@ -90,6 +90,8 @@ cdef class Dispatcher(BaseConnection):
             return send_queue(self)
         if command is None or not is_supported(self, command, arguments):
             return FOR_OWNER
+        if self.state.checked is not None and command.name in self.state.checked:
+            return FOR_OWNER
         self.state.last_command = command.name
         if self.queue.is_open:
             return add_to_queue(self, command, arguments, nbytes)

@@ -4,10 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import Any
 
 from fastkv.config import NodeConfig
 from fastkv.net.peer_address import format_address
+
+
+class ProxyStage(Enum):
+    """Where the connection of a proxy stands; see `proxied`."""
+
+    SERVING = auto()
+    AFTER_TRANSACTION = auto()
+    """The transaction for which the proxy opened it has ended."""
 
 
 class ClientInfo:
@@ -27,6 +36,8 @@ class ClientInfo:
         """Whether the client has asked with CONFIG GET whether replicas are read-only."""
         self.sync_options: dict[bytes, str] = {}
         """What the client has declared with REPLCONF."""
+        self.proxy_stage: ProxyStage | None = None
+        """None unless the client has logged in as a proxy."""
 
     @property
     def host(self) -> str:

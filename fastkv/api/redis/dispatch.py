@@ -18,6 +18,7 @@ from fastkv._core.redis.activity import (
 )
 from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.context import CommandTrait
+from fastkv.api.redis import proxied
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
     acl,
@@ -129,7 +130,7 @@ def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
     ioredis sends SELECT when it connects and only logs a failure, so it would use another application's keys.
     """
     if not session.state.used_db and not session.queue.is_open and list(arguments[1:]) != [b"0"]:
-        session.state.db_unknown = True
+        session.forget_db()
 
 
 async def _execute(session: Session, arguments: list[bytes], over_limit: CommandError | None) -> Reply:
@@ -141,6 +142,8 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
+        if session.info.proxy_stage:
+            proxied.check(session, command, arguments)
         if session.clients.pause.mode and (executed := await hold(session, command, arguments)):
             return to_reply(executed)
         if session.clients.is_redirecting:

@@ -18,7 +18,7 @@ from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.acl_rules import escape_name
-from fastkv.api.redis.client_info import ClientInfo
+from fastkv.api.redis.client_info import ClientInfo, ProxyStage
 from fastkv.api.redis.client_pause import ClientPause, PauseMode
 from fastkv.api.redis.denial_log import Denial, DenialLog
 from fastkv.api.redis.diagnostics.command_stats import CommandStats
@@ -220,6 +220,10 @@ class Session:
         self.state.used_db = True
         return self.state.db
 
+    def forget_db(self) -> None:
+        """Refuse commands on keys after a failed SELECT. A proxy's connection is spared, as it serves others too."""
+        self.state.db_unknown = self.info.proxy_stage is None
+
     async def write(self, request: CommandRequest) -> CommandReply:
         """Execute a request that may write. Raise CommandError if the engine has no reply."""
         self.state.wrote, request = True, self._labelled(request)
@@ -308,6 +312,8 @@ class Session:
 
     def reset_transaction(self) -> None:
         """Clear the MULTI and WATCH state."""
+        if self.queue.is_open and self.info.proxy_stage:
+            self.info.proxy_stage = ProxyStage.AFTER_TRANSACTION
         self.queue.close()
         self.watched = WatchedKeys()
 
@@ -316,9 +322,11 @@ class Session:
         unusual = self.state.replies_off or self.state.skip_next_reply or self.state.db_unknown
         if unusual or self.caller is ANONYMOUS or self.subscriber.is_restricted or self.clients.needs_dispatch:
             return FastPath.OFF
+        if self.info.proxy_stage is ProxyStage.AFTER_TRANSACTION:
+            return FastPath.OFF
         if (tracker := self.tracker) is not None and tracker.makes_exception:
             return FastPath.QUEUEING
-        return FastPath.COMMANDS if self.watched else FastPath.TRANSACTIONS
+        return FastPath.COMMANDS if self.watched or self.info.proxy_stage else FastPath.TRANSACTIONS
 
     # -- CLIENT PAUSE ------------------------------------------------------------------------------------------------
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fastkv.api.redis import proxied
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.cluster import other_primary
@@ -32,6 +33,7 @@ NO_PASSWORD = (
 
 async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
     """Authenticate the session by password. For the default user, try `secret` as a token first."""
+    name = proxied.accept_login(session, name)      # also if the login fails, which Envoy ignores
     if not session.service.auth_required:
         if name != DEFAULT_USER:
             raise CommandError(WRONG_PASSWORD)
@@ -49,6 +51,8 @@ async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
         # A name that is not a user's may be a password that was typed in the wrong place.
         is_user = name == DEFAULT_USER or name.decode(errors="replace") in session.service.access.users
         session.log_denial(Denial("auth", b"AUTH", name if is_user else HIDDEN.encode()))
+    if session.info.proxy_stage and session.caller is ANONYMOUS:
+        session.command.is_last = True      # Envoy logs in only when it connects
     raise error
 
 

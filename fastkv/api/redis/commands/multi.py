@@ -115,7 +115,7 @@ def after_rejection(session: Session, name: bytes) -> None:
     SELECT, a call with that name comes first.
     """
     if name == b"select":
-        session.state.db_unknown = True
+        session.forget_db()
     elif name in (b"exec", b"discard", b"reset"):
         session.reset_transaction()
     elif name == b"watch":

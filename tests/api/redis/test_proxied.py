@@ -1,0 +1,58 @@
+"""The rules for a connection that a proxy shares among its clients. tests/shards/ runs the real Envoy."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.api.redis.commands.multi import after_rejection
+from tests.api.redis.client import OK, Client
+from tests.api.redis.served import PASSWORD, Served
+
+
+@pytest.fixture
+def proxy(served: Served) -> Client:
+    client = served.connect()
+    assert client("auth", "proxy\tdefault", "any") == OK
+    return client
+
+
+@pytest.mark.parametrize("command", ["select 1", "select 99", "watch k", "scan 0", "blpop k 0", "bitop not k k"])
+def test_a_refusal_leaves_the_connection_in_database_0(proxy: Client, conn: Client, command: str) -> None:
+    assert "through a proxy" in str(proxy(command))
+    assert proxy.replies("incr n", command, "incr n", "select 0") == [1, "ERR", 2, OK]
+    assert conn("get n") == b"2"
+
+
+def test_other_connections_keep_their_databases(proxy: Client, conn: Client) -> None:
+    assert conn.replies("select 1", "set k v") == [OK, OK]
+    assert proxy("get k") is None
+
+
+def test_a_select_that_was_rejected_unseen_stops_no_other_client(served: Served, proxy: Client) -> None:
+    session = served.session(proxy)
+    after_rejection(session, b"select")
+    assert session.require_db() == 0
+
+
+def test_a_refusal_aborts_the_transaction(proxy: Client, conn: Client) -> None:
+    assert proxy.replies("multi", "incr n", "select 1", "exec") == [OK, b"QUEUED", "ERR", "EXECABORT"]
+    assert conn("exists n") == 0
+
+
+@pytest.mark.parametrize("end", ["exec", "discard"])
+def test_nothing_follows_a_transaction(proxy: Client, conn: Client, end: str) -> None:
+    replies = proxy.replies("multi", "blpop k 0", end, "incr n", "exec")
+    assert replies == [OK, b"QUEUED", [None] if end == "exec" else OK, "ERR", "EXECABORT"]
+    assert conn("exists n") == 0
+
+
+def test_the_prefix_is_no_part_of_the_name(secured: Served) -> None:
+    client = secured.connect()
+    assert client("auth", "proxy\talice", PASSWORD) == OK
+    assert client.replies("acl whoami", "select 1") == [b"alice", "ERR"]
+
+
+def test_a_failed_login_makes_the_proxy_connect_again(secured: Served) -> None:
+    client = secured.connect()
+    assert client.replies(("auth", "proxy\talice", "guess")) == ["WRONGPASS"]
+    assert client.ended()
