@@ -1,4 +1,4 @@
-# Publishes the ports for Redis and etcd clients, and announces them under the name KVSTORE_HOST. See docs/deployment.md.
+# Publishes the ports for Redis and etcd clients, and announces all ports as KVSTORE_HOST. See docs/deployment.md.
 #
 #   docker compose -f docker-compose.yml -f docker-compose.ports.yml up -d
 #
@@ -8,6 +8,8 @@ version: "3.8"
 services:
   kvstore-node-1:
     environment:
+      KV_BINARY_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_RAFT_PORT_1:-9001}
+      KV_HTTP_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_HTTP_PORT_1:-8081}
       KV_REDIS_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_REDIS_PORT_1:-6379}
       KV_SENTINEL_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_SENTINEL_PORT_1:-26379}
       KV_REDIS_CLUSTER_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_CLUSTER_PORT_1:-7000}
@@ -20,6 +22,8 @@ services:
 
   kvstore-node-2:
     environment:
+      KV_BINARY_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_RAFT_PORT_2:-9002}
+      KV_HTTP_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_HTTP_PORT_2:-8082}
       KV_REDIS_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_REDIS_PORT_2:-6380}
       KV_SENTINEL_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_SENTINEL_PORT_2:-26380}
       KV_REDIS_CLUSTER_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_CLUSTER_PORT_2:-7001}
@@ -32,6 +36,8 @@ services:
 
   kvstore-node-3:
     environment:
+      KV_BINARY_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_RAFT_PORT_3:-9003}
+      KV_HTTP_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_HTTP_PORT_3:-8083}
       KV_REDIS_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_REDIS_PORT_3:-6381}
       KV_SENTINEL_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_SENTINEL_PORT_3:-26381}
       KV_REDIS_CLUSTER_ADVERTISE_ADDRESS: ${KVSTORE_HOST:-localhost}:${KVSTORE_CLUSTER_PORT_3:-7002}

@@ -1656,6 +1656,7 @@ components:
       properties:
         id: {$ref: "#/components/schemas/NodeId"}
         address: {type: string}
+        advertised_address: {type: string, description: "The binary protocol address for clients, if the node has one"}
         is_leader: {type: boolean}
         state: {enum: [Leader, Follower, Candidate, Learner, Unknown]}
         term: {type: integer, minimum: 0}

@@ -87,8 +87,20 @@ class Endpoints(NamedTuple):
 
     node_id: str
     raft: str
+    """Its peer address, which identifies it. Other shards connect to this."""
     http: str
     redis: str
+    binary: str = ""
+    """The binary protocol address that it advertises to clients, if any."""
+
+    def to_json(self) -> dict[str, str]:
+        """Return the addresses as JSON values."""
+        return {name: value for name, value in self._asdict().items() if value or name != "binary"}
+
+    @classmethod
+    def from_json(cls, fields: object) -> Endpoints:
+        """Parse the result of `to_json`. Raise ValueError if it is invalid."""
+        return cls._make(field(fields, name, str, cls._field_defaults.get(name)) for name in cls._fields)
 
 
 @dataclass(frozen=True)
@@ -117,7 +129,7 @@ class Shard:
 
     @property
     def addresses(self) -> list[str]:
-        """The binary protocol addresses of the nodes."""
+        """The peer addresses of the nodes."""
         return [node.raft for node in self.nodes]
 
     def owns(self, slot: int) -> bool:
@@ -126,19 +138,18 @@ class Shard:
 
     def to_json(self) -> dict[str, Any]:
         """Return the shard as JSON values."""
-        nodes = [node._asdict() for node in self.nodes]
+        nodes = [node.to_json() for node in self.nodes]
         disk = {"disk": self.disk} if self.disk else {}
         return {"name": self.name, "slots": self.slots_text, "epoch": self.epoch, "nodes": nodes, **disk}
 
     @classmethod
     def from_json(cls, fields: object) -> Shard:
         """Parse the result of `to_json`. Raise ValueError if it is invalid."""
-        nodes = [[field(node, name, str) for name in Endpoints._fields] for node in field(fields, "nodes", list)]
         return cls(
             name=field(fields, "name", str),
             slots=parse_slots(field(fields, "slots", str)),
             epoch=field(fields, "epoch", int),
-            nodes=tuple(map(Endpoints._make, nodes)),
+            nodes=tuple(map(Endpoints.from_json, field(fields, "nodes", list))),
             disk=field(fields, "disk", str, ""),
         )
 

@@ -134,15 +134,19 @@ def node(
       fastkv cert node "*" --cluster fastkv --host kv.example.com
     """
     from fastkv.config import config_path, load_file
+    from fastkv.config.settings import AUTO
     from fastkv.net.ca import LONGEST_SERVER_VALIDITY, CertificateAuthority
 
     if days >= LONGEST_SERVER_VALIDITY.days:
         click.echo(f"warning: Safari requires --days below {LONGEST_SERVER_VALIDITY.days}", err=True)
     with exit_on_error(as_json=as_json):
-        configured = load_file(config_path(config, os.environ))[0].cluster
+        settings = load_file(config_path(config, os.environ))[0]
+    configured = settings.cluster
     own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if node_id in (name, "*")]
     if config is not None and not own_hosts:
         raise click.BadParameter(f"node {node_id!r} not found in {config}", param_hint="NODE_ID")
+    if settings.server.advertise_host != AUTO:
+        own_hosts.append(settings.server.advertise_host)
     with _certificate_errors(as_json=as_json):
         authority = CertificateAuthority.open(directory)
         certificate = authority.node(cluster or configured.name, node_id, [*hosts, *own_hosts], days)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from fastkv.cli.client_factory import async_client
 from fastkv.cli.local_cluster.readiness import leader_of
+from fastkv.cli.reachable import find_addresses
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.errors import FastKVError, Unavailable
@@ -24,6 +26,12 @@ CONNECT_TIMEOUT_FRACTION = 0.2
 Password authentication alone can take half a second on a busy machine. The limit keeps a node that is down from
 delaying the results of the others.
 """
+
+
+class _Member(NamedTuple):
+    peer: str
+    advertised: str
+    """Empty unless it advertises an address of its own."""
 
 
 def connect_timeout(timeout_s: float) -> float:
@@ -81,27 +89,32 @@ async def fetch_statuses(addresses: Sequence[Address], timeout_s: float) -> dict
 
 def endpoint_statuses(endpoints: str, timeout_s: float) -> dict[str, dict[str, Any] | FastKVError]:
     """Return each endpoint's status, or the error from requesting it."""
-    return query_endpoints(endpoints, timeout_s, AsyncClient.status)
+    return asyncio.run(fetch_statuses(parse_endpoints(endpoints), timeout_s))
 
 
 def member_statuses(endpoints: str, timeout_s: float) -> Statuses:
     """Return the status of every member, including those not among the endpoints."""
-    results = endpoint_statuses(endpoints, timeout_s)
-    others = _unlisted_members(results)
-    return _merge(results, endpoint_statuses(",".join(others), timeout_s)) if others else results
+    return asyncio.run(_fetch_member_statuses(endpoints, timeout_s))
 
 
 async def member_addresses(endpoints: str, timeout_s: float) -> list[Address]:
     """Return the endpoints, followed by the addresses of the other members."""
+    return [*map(Address.parse, await _fetch_member_statuses(endpoints, timeout_s))]
+
+
+async def _fetch_member_statuses(endpoints: str, timeout_s: float) -> Statuses:
     results = await fetch_statuses(parse_endpoints(endpoints), timeout_s)
-    others = await fetch_statuses([*map(Address.parse, _unlisted_members(results))], timeout_s)
-    return [*map(Address.parse, _merge(results, others))]
+    if not (unlisted := _unlisted_members(results)):
+        return results
+    found = await find_addresses(_cluster_name(results), unlisted)
+    addresses = [Address.parse(found.get(peer, peer)) for peer in unlisted]
+    return _merge(results, await fetch_statuses(addresses, timeout_s))
 
 
 def unreachable_ids(results: Statuses) -> dict[str, str]:
     """Return the member ID of each address that did not respond, if the other nodes' statuses reveal it."""
     silent = _silent_members(results)
-    by_address = {canonical_address(address): name for name, address in silent.items()}
+    by_address = {canonical_address(address): name for name, member in silent.items() for address in member if address}
     failed = [address for address, result in results.items() if isinstance(result, FastKVError)]
     ids = {address: name for address in failed if (name := by_address.get(canonical_address(address)))}
     if not ids and len(failed) == len(silent) == 1 and _uses_other_addresses(results):
@@ -109,25 +122,36 @@ def unreachable_ids(results: Statuses) -> dict[str, str]:
     return ids
 
 
-def _silent_members(results: Statuses) -> dict[str, str]:
-    """Return the address of each member whose own status is not among the results, by member ID."""
+def _cluster_name(results: Statuses) -> str:
+    return next((str(each.get("cluster", "")) for each in results.values() if not isinstance(each, FastKVError)), "")
+
+
+def _silent_members(results: Statuses) -> dict[str, _Member]:
+    """Return the addresses of each member whose own status is not among the results, by member ID."""
     statuses = [result for result in results.values() if not isinstance(result, FastKVError)]
     responded = {status["local_node_id"] for status in statuses}
-    members = {name: node["address"] for status in statuses for name, node in status["nodes"].items()}
-    return {name: address for name, address in members.items() if name not in responded}
+    nodes = {name: node for status in statuses for name, node in status["nodes"].items()}
+    advertised = Counter(node.get("advertised_address") for node in nodes.values())
+    silent = {}
+    for name, node in nodes.items():
+        address = node.get("advertised_address", "")
+        if name not in responded:       # an address that members share is a load balancer's, and leads to any of them
+            silent[name] = _Member(node["address"], address if advertised[address] == 1 else "")
+    return silent
 
 
-def _unlisted_members(results: Statuses) -> list[str]:
-    """Return the addresses of the members that have not been queried."""
+def _unlisted_members(results: Statuses) -> dict[str, str]:
+    """Return the advertised address of each member that has not been queried, by its peer address."""
     queried = {*map(canonical_address, results)}
-    return [address for address in _silent_members(results).values() if canonical_address(address) not in queried]
+    members = _silent_members(results).values()
+    return {each.peer: each.advertised for each in members if queried.isdisjoint(map(canonical_address, each))}
 
 
 def _merge(results: Statuses, others: Statuses) -> Statuses:
     """Add the results of the unlisted members, except for a dead member that an endpoint already stands for."""
     merged = {**results, **{address: other for address, other in others.items() if not isinstance(other, FastKVError)}}
     silent = _silent_members(merged)
-    listed = {silent[name] for name in unreachable_ids(merged).values()}
+    listed = {address for name in unreachable_ids(merged).values() for address in silent[name]}
     return {**results, **{address: other for address, other in others.items() if address not in listed}}
 
 
@@ -167,7 +191,10 @@ def leader_address(endpoints: str, timeout_s: float) -> Address:
     statuses = [result for result in results.values() if not isinstance(result, FastKVError)]
     for status in sorted(statuses, key=lambda status: not status["is_leader"]):
         if status["leader"]:
-            return Address.parse(status["leader"]["address"])
+            peer = status["leader"]["address"]
+            advertised = status["nodes"].get(status["leader"]["id"], {}).get("advertised_address", "")
+            found = asyncio.run(find_addresses(_cluster_name(results), {peer: advertised}))
+            return Address.parse(found.get(peer, peer))
     if statuses:
         raise Unavailable("the cluster has no leader")
     raise Unavailable("no node is reachable: " + "; ".join(f"{endpoint}: {why}" for endpoint, why in results.items()))

@@ -11,6 +11,7 @@ import click
 from fastkv.cli.client_factory import async_client, connect
 from fastkv.cli.node_status import canonical_address, connect_timeout, query_endpoints
 from fastkv.cli.output import COVERED_SHARD
+from fastkv.cli.reachable import find_addresses
 from fastkv.cli.scope import declaration_of
 from fastkv.client import AsyncClient, Client
 from fastkv.client.addresses import parse_endpoints
@@ -121,8 +122,11 @@ def _find_choices(endpoints: str, timeout_s: float, *, must_answer: bool) -> lis
 def _choose_by_name(survey: _Survey, name: str) -> Choice:
     if name not in survey.shards:
         raise click.UsageError(f"shard {name!r} not found; the shards are {', '.join(sorted(survey.shards))}")
-    # An endpoint that has answered may be the only way to its shard, as with a mapped port.
-    return survey.choose(name, survey.endpoints[name] if name in survey.answers else survey.shards[name].addresses)
+    if name in survey.answers:      # its endpoints may be the only way to it, as with a mapped port
+        return survey.choose(name, survey.endpoints[name])
+    shard = survey.shards[name]
+    found = asyncio.run(find_addresses(name, {node.raft: node.binary for node in shard.nodes}))
+    return survey.choose(name, list(dict.fromkeys(found.values())) or shard.addresses)
 
 
 def _choose_by_endpoints(survey: _Survey) -> list[Choice]:

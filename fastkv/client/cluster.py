@@ -23,8 +23,10 @@ import contextlib
 import json
 import random
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from fastkv.client.addresses import Address
+from fastkv.client.advertised import node_addresses
 from fastkv.client.backoff import Backoff
 from fastkv.client.concurrency_limit import ConcurrencyLimiter, Slot
 from fastkv.client.connection import Connection, Reply
@@ -68,7 +70,9 @@ class Cluster:
         self._settings = settings
         self._rng = random.Random()
         self.endpoints = list(endpoints)
-        self._learned: list[Address] = []  # node addresses from the last STATUS response
+        self.fallbacks: list[Address] = []
+        """Addresses to try last, which may lead to another cluster."""
+        self._learned: list[list[Address]] = []  # each node's addresses from the last STATUS response
         self._learned_from = ""  # the name of their cluster: an address may be stale, or mean another node from here
         self._leader_address: Address | None = None
         self._avoided: Address | None = None  # the last node that failed or had no leader
@@ -80,10 +84,13 @@ class Cluster:
         self._leaderless = False  # whether the last node contacted knew of no leader
         self._dial_task: asyncio.Task[FastKVError | None] | None = None
         self._dial_backoff = Backoff(self._rng)
-        self._unreachable: FastKVError | None = None  # why the last attempt to reach any node failed
+        self.unreachable: FastKVError | None = None
+        """Why the last attempt to reach any node failed."""
         self._leader_search: asyncio.Task[None] | None = None
         self._bypass: Cluster | None = None  # carries only urgent requests
         self._names: set[str] = set()  # of the clusters that it has reached: the endpoints may span shards
+        self.reached: dict[Address, str] = {}
+        """The name of the cluster that each endpoint has last led to."""
         self.on_shards: Callable[[list[Shard]], object] = lambda shards: None
         """Receives the shards that a node's status lists."""
         self.on_unreachable: Callable[[], object] = lambda: None
@@ -146,6 +153,7 @@ class Cluster:
     def _prepare_bypass(self) -> Cluster:
         """Return the router of the second connection, updated with the nodes that this one knows."""
         bypass = self._bypass = self._bypass or Cluster(self.endpoints, self._settings)
+        bypass.fallbacks = self.fallbacks
         bypass._learned = self._learned or bypass._learned
         bypass._learned_from = self._learned_from or bypass._learned_from
         bypass._leader_address = self._leader_address
@@ -346,20 +354,19 @@ class Cluster:
             except Unavailable:
                 continue        # a watcher waits through an outage
 
-    async def connected_to(self, address: Address) -> Connection:
-        """Open a dedicated connection to one node; the caller must retire it. Raises as `Connection.open` does."""
-        return await self._open(address, self._expected_cluster(address))
+    async def connected_to(self, node: Sequence[Address]) -> Connection:
+        """Open a connection to one of `nodes`, which the caller must retire. Raises as `Connection.open` does."""
+        return await self._open_any(node, self._expected_cluster(node[0]))
 
-    async def nodes(self) -> list[Address]:
-        """Return the addresses of all nodes that this client may contact."""
+    async def nodes(self) -> list[list[Address]]:
+        """Return the addresses of each node that this client may contact."""
         if not self._settings.follow_leader:
-            return self.endpoints
-        _, _, nodes, _ = _parse_status(await self.request(Opcode.STATUS, b"", writes=False))
-        return nodes
+            return [[address] for address in self.endpoints]
+        return list(_parse_status(await self.request(Opcode.STATUS, b"", writes=False)).nodes.values())
 
     async def shards(self, timeout_s: float | None) -> list[Shard]:
         """Return the shards that a node knows; none in an ordinary cluster."""
-        return _parse_status(await self.request(Opcode.STATUS, b"", writes=False, timeout_s=timeout_s))[3]
+        return _parse_status(await self.request(Opcode.STATUS, b"", writes=False, timeout_s=timeout_s)).shards
 
     async def _connected(self, deadline: float) -> Connection:
         """Return the current connection, or a new one. All waiting requests share one connection attempt."""
@@ -380,7 +387,7 @@ class Cluster:
                     raise refusal
             elif left_s <= 0:
                 silent = self._dialer.pending_attempts
-                raise self._unreachable or Unavailable(f"timed out connecting to the cluster: {silent}")
+                raise self.unreachable or Unavailable(f"timed out connecting to the cluster: {silent}")
 
     async def _dial(self) -> FastKVError | None:
         """Try every known node once. Return an error that a retry would repeat; after any other, back off."""
@@ -394,23 +401,27 @@ class Cluster:
                 if isinstance(error, _PERMANENT_ERRORS):
                     return error
             # A stale address may lead to another cluster while our own nodes restart.
-            foreign = [error for error in failed.errors if isinstance(error, WrongCluster)]
+            reasons = list(zip(candidates, failed.errors, strict=True))
+            intended = [error for node, error in reasons if node not in self.fallbacks]
+            foreign = [error for error in intended if isinstance(error, WrongCluster)]
             if len(foreign) == len(candidates):
                 return foreign[0]
-            reasons = zip(candidates, failed.errors, strict=True)
             tried = "; ".join(f"{node}: {error}" for node, error in reasons)
             is_misdirected = foreign and (self._settings.cluster or not self._learned_from)
-            self._unreachable = foreign[0] if is_misdirected else Unavailable(f"no node could be reached: {tried}")
+            self.unreachable = foreign[0] if is_misdirected else Unavailable(f"no node could be reached: {tried}")
             await asyncio.sleep(self._dial_backoff.next_s())
             return None
         self._start_leader_search()
         return None
 
     def _candidates(self) -> list[Address]:
-        """Return the last known leader, then the endpoints, then the learned addresses, each group shuffled."""
+        """Return the last known leader, the shuffled endpoints, the shuffled learned addresses, and the fallbacks."""
         known = [] if self._leader_address is None else [self._leader_address]
         known += self._rng.sample(self.endpoints, len(self.endpoints))
-        known += self._rng.sample(self._learned, len(self._learned))
+        nodes = self._rng.sample(self._learned, len(self._learned))
+        known += [addresses[0] for addresses in nodes]
+        known += [address for addresses in nodes for address in addresses[1:]]
+        known += self.fallbacks
         known.sort(key=lambda address: address == self._avoided)  # stable sort: the avoided node comes last
         return list(dict.fromkeys(known))
 
@@ -419,6 +430,13 @@ class Cluster:
 
     async def _open(self, address: Address, cluster: str) -> Connection:
         return self._owned(await self._dialer.open(address, cluster))
+
+    async def _open_any(self, node: Sequence[Address], cluster: str) -> Connection:
+        """Connect to any address of one node, or raise the error of the first."""
+        try:
+            return self._owned(await self._dialer.first(node, dict.fromkeys(node, cluster)))
+        except AllFailed as failed:
+            raise failed.errors[0] from None
 
     def _owned(self, connection: Connection) -> Connection:
         """Register the connection so that `close` closes it. Raises ClientClosed if the client is already closed."""
@@ -432,9 +450,11 @@ class Cluster:
     def _adopt(self, connection: Connection) -> None:
         before, self._current = self._current, connection
         self._dial_backoff.reset()
-        self._unreachable = None
+        self.unreachable = None
         hello = connection.hello
         self._names.add(hello.cluster)
+        if connection.address in self.endpoints:
+            self.reached[connection.address] = hello.cluster
         self._on_leader = hello.leader_id == hello.node_id
         self._leaderless = not hello.leader_id
         if before is not None and before is not connection:
@@ -452,7 +472,7 @@ class Cluster:
 
     def _silent(self, connection: Connection) -> bool:
         """Abandon a node that has answered no request for too long. Return False if no other node is known."""
-        known = {*self.endpoints, *self._learned}
+        known = {*self.endpoints, *(addresses[0] for addresses in self._learned)}
         if known <= {connection.address}:
             return False
         self._avoided = connection.address
@@ -489,16 +509,16 @@ class Cluster:
     async def _move_to_leader(self, current: Connection) -> None:
         deadline = asyncio.get_running_loop().time() + self._settings.connect_timeout_s
         reply = await current.request(Opcode.STATUS, b"", deadline)
-        leader_id, leader, nodes, shards = _parse_status(reply)
+        leader_id, nodes, shards = _parse_status(reply)
         self.on_shards(shards)
-        self._learned, self._learned_from = nodes, current.hello.cluster
-        if leader is None or current is not self._current:
+        self._learned, self._learned_from = list(nodes.values()), current.hello.cluster
+        if leader_id not in nodes or current is not self._current:
             return
         if leader_id == current.hello.node_id:
             self._on_leader = True
             self._leader_address = current.address
             return
-        connection = await self._open(leader, current.hello.cluster)
+        connection = await self._open_any(nodes[leader_id], current.hello.cluster)
         if connection.hello.leader_id == connection.hello.node_id:
             self._adopt(connection)
         else:
@@ -523,17 +543,25 @@ class Cluster:
             await asyncio.wait([connection.closed for connection in connections])
 
 
-def _parse_status(reply: Reply) -> tuple[str, Address | None, list[Address], list[Shard]]:
-    """Return the leader's ID, the leader's address (None without a leader), all node addresses and all shards."""
+class _Status(NamedTuple):
+    leader_id: str
+    """Empty without a leader."""
+    nodes: dict[str, list[Address]]
+    """Each member's addresses by its ID, the preferred one first."""
+    shards: list[Shard]
+
+
+def _parse_status(reply: Reply) -> _Status:
     if reply.status != Status.OK:
         raise error_for(reply.status, reply.body.decode(errors="replace"))
     try:
         status = json.loads(reply.body)
-        nodes = [Address.parse(node["address"]) for node in status["nodes"].values()]
-        leader = status["leader"]
+        is_inside = any(Address.parse(node["address"]) == reply.connection.address for node in status["nodes"].values())
+        nodes = {
+            name: node_addresses(node["address"], node.get("advertised_address", ""), is_inside=is_inside)
+            for name, node in status["nodes"].items()
+        }
         shards = [Shard.from_json(each) for each in status.get("shards", ())]
-        if leader is None:
-            return "", None, nodes, shards
-        return leader["id"], Address.parse(leader["address"]), nodes, shards
+        return _Status(status["leader"]["id"] if status["leader"] else "", nodes, shards)
     except (ValueError, LookupError, TypeError, AttributeError) as error:
         raise ProtocolError(f"invalid status response from the server: {error!r}") from None

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from fastkv.client.addresses import Address
+from fastkv.client.advertised import shard_addresses
 from fastkv.client.batch_sender import BatchReader, BatchWriter
 from fastkv.client.cluster import Cluster
 from fastkv.client.coalescing import RequestCoalescer
@@ -97,11 +98,11 @@ class Router:
         if self._is_closed or (len(merged) < 2 and not self.shards):    # the endpoints may be the only way to it
             return
         self.shards = merged
-        for shard in merged:
-            addresses = list(map(Address.parse, shard.addresses))
-            if shard.name not in self._routes:
-                self._routes[shard.name] = self._open(addresses, replace(self._settings, cluster=shard.name))
-            self._routes[shard.name].cluster.endpoints = addresses
+        for name, addresses in shard_addresses(merged, self.seed.cluster.endpoints, self.seed.cluster.reached).items():
+            if name not in self._routes:
+                self._routes[name] = self._open(addresses.preferred, replace(self._settings, cluster=name))
+            self._routes[name].cluster.endpoints = addresses.preferred
+            self._routes[name].cluster.fallbacks = addresses.fallbacks
 
     def _search_soon(self) -> None:
         """Ask the other shards about one that cannot be reached. A restore may have replaced it."""

@@ -151,7 +151,11 @@ class Sessions:
             self._opening = asyncio.create_task(self._request_session(deadline))
             self._opening_deadline = deadline
         opening, its_deadline = self._opening, self._opening_deadline
-        await self._until(asyncio.wait((opening,)), deadline, "timed out opening a session")
+        try:
+            await self._until(asyncio.wait((opening,)), deadline, "timed out opening a session")
+        except Timeout as error:
+            cause = self._cluster.unreachable
+            raise error if cause is None else Timeout(f"{error}: {cause}") from None
         if opening.cancelled():
             raise ClientClosed
         failure = opening.result()

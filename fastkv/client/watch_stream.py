@@ -188,9 +188,9 @@ class ChangeFeed:
         backoff = Backoff(random.Random())
         while True:
             silent = False
-            for address in await self._route.cluster.nodes():
+            for node in await self._route.cluster.nodes():
                 try:
-                    connection = await self._route.cluster.connected_to(address)
+                    connection = await self._route.cluster.connected_to(node)
                 except ConnectionRefusedError:
                     continue                    # a node that is down has lost its history too
                 except (OSError, FastKVError):

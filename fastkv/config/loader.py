@@ -72,6 +72,9 @@ PASSWORD = "KV_DB_PASSWORD"
 SERVER_VARIABLES = {
     "KV_REDIS_POP_RECOVERY": "redis_pop_recovery",
     "KV_REDIS_TIMEOUT": "redis_timeout_s",
+    "KV_ADVERTISE_HOST": "advertise_host",
+    "KV_BINARY_ADVERTISE_ADDRESS": "binary_advertise_address",
+    "KV_HTTP_ADVERTISE_ADDRESS": "http_advertise_address",
     "KV_REDIS_ADVERTISE_ADDRESS": "redis_advertise_address",
     "KV_REDIS_CLUSTER_ADVERTISE_ADDRESS": "redis_cluster_advertise_address",
     "KV_SENTINEL_PORT": "sentinel_port",

@@ -102,6 +102,10 @@ class ClusterSettings:
     )
 
 
+_WILDCARD_HOSTS = ("0.0.0.0", "::")
+_NOT_CONNECTABLE = "is not an address that clients can connect to; use this node's host name or address"
+
+
 def _read_advertised_url(text: str) -> str:
     text = text.strip().removesuffix("/")
     if text != AUTO and not re.fullmatch(r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]{1,5}", text):
@@ -109,13 +113,22 @@ def _read_advertised_url(text: str) -> str:
     return text
 
 
+def _read_advertised_host(text: str) -> str:
+    host = read_host(text)
+    if not re.fullmatch(r"[\w.-]+|[0-9a-fA-F.]*(:[0-9a-fA-F.]*){2,}", host):
+        raise ValueError("is not a valid host name or address; use one without a port, or auto")
+    if host in _WILDCARD_HOSTS:
+        raise ValueError(_NOT_CONNECTABLE)
+    return host
+
+
 def _read_advertised_address(text: str) -> str:
     text = clean_text(text)
     address = parse_host_port(text)
     if text != AUTO and (address is None or not re.fullmatch(r"[\w.:-]+", address.host)):
         raise ValueError("is not a valid address; use HOST:PORT or auto")
-    if address is not None and address.host in ("0.0.0.0", "::"):
-        raise ValueError("is not an address that clients can connect to; use this node's host name or address")
+    if address is not None and address.host in _WILDCARD_HOSTS:
+        raise ValueError(_NOT_CONNECTABLE)
     return text
 
 
@@ -134,6 +147,22 @@ class ServerSettings:
     )
     raft_port: int = integer(9001, "port", 1, 65_535, "The binary protocol port. Default: that of the node's address.")
     http_port: int = integer(8081, "port", 1, 65_535, "The HTTP port. Default: that of the node's address.")
+    advertise_host: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "The host that every API [announces](deployment.md#advertised-addresses) for this node. `auto`: that of "
+            "the node's address.",
+            read=_read_advertised_host,
+        ),
+    )
+    binary_advertise_address: str = setting(
+        AUTO,
+        Rule(str, "The `HOST:PORT` announced to Python clients and commands.", read=_read_advertised_address),
+    )
+    http_advertise_address: str = setting(
+        AUTO, Rule(str, "The `HOST:PORT` in HTTP redirects to this node.", read=_read_advertised_address)
+    )
     redis_port: int = integer(
         0, "port", 0, 65_535, "An additional port for Redis clients. The binary protocol port also serves them."
     )
@@ -161,7 +190,7 @@ class ServerSettings:
         AUTO,
         Rule(
             str,
-            "The `HOST:PORT` that Sentinel announces for this node. `auto`: its binary protocol address.",
+            "The `HOST:PORT` that Sentinel announces for this node. `auto`: that for Python clients.",
             read=_read_advertised_address,
         ),
     )
@@ -170,23 +199,14 @@ class ServerSettings:
     )
     redis_cluster_advertise_address: str = setting(
         AUTO,
-        Rule(
-            str,
-            "The `HOST:PORT` announced to Redis Cluster clients. `auto`: the node's host, and `redis_cluster_port`.",
-            read=_read_advertised_address,
-        ),
+        Rule(str, "The `HOST:PORT` announced to Redis Cluster clients.", read=_read_advertised_address),
     )
     redis_cluster_redirect_s: int = integer(
         10, "s", 0, 3600, "The longest time for which a stopping node redirects Redis Cluster clients."
     )
     etcd_port: int = integer(0, "port", 0, 65_535, "The port for [etcd clients](etcd.md).")
     etcd_advertise_url: str = setting(
-        AUTO,
-        Rule(
-            str,
-            "This node's URL in etcd's member list. `auto`: its HTTP host, and `etcd_port`.",
-            read=_read_advertised_url,
-        ),
+        AUTO, Rule(str, "This node's URL in etcd's member list.", read=_read_advertised_url)
     )
     tcp_keepalive_s: int = integer(
         30, "s", 0, 32_767,

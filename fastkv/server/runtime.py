@@ -54,6 +54,7 @@ from fastkv.server.shard_forwarder import ShardForwarder
 from fastkv.server.shard_link import ShardLink
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.server.trial_recorder import TrialRecorder
+from fastkv.service import advertised
 from fastkv.service.authentication import login_example
 from fastkv.service.diagnostics import latency
 from fastkv.service.history_transfer import HistoryTransfer
@@ -333,7 +334,7 @@ class Runtime:
     def _report(self) -> dict[str, Any]:
         """Return what this node's status reports carry besides its Raft state."""
         etcd = self.etcd.report() if self.etcd is not None else {}
-        return self.overview.report(self.node.lags()) | self.redis.report() | etcd
+        return self.overview.report(self.node.lags()) | advertised.report(self.config) | self.redis.report() | etcd
 
     def _bootstrap_if_linked(self) -> None:
         """Campaign once a majority is linked, so that a new cluster need not wait for an election timeout."""

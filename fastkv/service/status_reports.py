@@ -12,6 +12,7 @@ from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
+from fastkv.service.advertised import advertised_address
 from fastkv.service.diagnostics.reports import Diagnostics
 from fastkv.service.maintenance import describe_quotas, quota_problems
 from fastkv.service.remedies import Remedy
@@ -59,6 +60,11 @@ class StatusReports:
         member = self._node.member(leader) if leader else None
         return (leader, member.raft) if member is not None else ("", "")
 
+    def leader_for_clients(self) -> tuple[str, str]:
+        """Return the same as `leader`, but with the leader's advertised address if it has one."""
+        leader, address = self.leader()
+        return leader, advertised_address(self._config, self._node.status(), leader, "binary") or address
+
     def cluster_status(self) -> ClusterStatus:
         """Return the body of GET /cluster/status. Each peer's state is what that peer last reported."""
         node = self._node.status()
@@ -82,6 +88,8 @@ class StatusReports:
                 "release": release or None,
                 "protocol_version": protocol or None,
             }
+            if advertised := advertised_address(self._config, node, node_id, "binary"):
+                described[node_id]["advertised_address"] = advertised
         return {
             "cluster_size": len(described),
             "is_leader": node.role == LEADER,

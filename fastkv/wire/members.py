@@ -5,7 +5,7 @@ Raft has its own member type, `raft.Member`, because it does not depend on the l
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 Role = Literal["voter", "leaving", "learner"]
 
@@ -43,6 +43,8 @@ class NodeInfo(TypedDict):
     id: str
     address: str
     """The host:port of the binary protocol."""
+    advertised_address: NotRequired[str]
+    """The same for clients, if the node has one."""
     is_leader: bool
     state: str
     """Leader, Follower, Candidate or Learner; or Unknown, with term 0, if no status was received from the node."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from tests.cli.in_process import run
 
@@ -13,12 +14,16 @@ def test_a_ca_a_node_and_a_client(tmp_path: Path) -> None:
     where = ("--dir", str(tmp_path / "certs"))
     config = tmp_path / "cluster.yaml"
     config.write_text("cluster: {name: shop, nodes: {a: '10.0.0.1:9001', b: 'db2:9001'}}")
+    config.write_text(config.read_text() + "\nserver: {advertise_host: kv.example.com}")
     assert run("cert", "client", "alice", *where).stderr.startswith("error: ")
     assert run("cert", "ca", *where).exit_code == 0
     for arguments in (("node", "a", "--config", str(config), "--host", "db1.example.com"), ("client", "alice")):
         made = run("cert", *arguments, *where, "--json")
         assert made.exit_code == 0, made.stderr
         assert (tmp_path / "certs" / f"{arguments[1]}.key").exists()
+    certificate = x509.load_pem_x509_certificate((tmp_path / "certs/a.crt").read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert {"db1.example.com", "kv.example.com"} <= set(names.get_values_for_type(x509.DNSName))
     again = run("cert", "ca", *where, "--json")
     assert (again.exit_code, "CERTIFICATE_EXISTS" in again.stdout) == (1, True)
     stranger = run("cert", "node", "c", "--config", str(config), *where)

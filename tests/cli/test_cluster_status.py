@@ -10,14 +10,23 @@ import pytest
 import fastkv.cli.node_status
 import fastkv.cli.shard_choice
 from fastkv.cli.local_cluster.readiness import leader_of
+from fastkv.client.dialer import Dialer
 from fastkv.errors import FastKVError, Unavailable
 from tests.cli.in_process import run
 
 
 @pytest.fixture(autouse=True)
 def _unsharded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the search for shards from connecting to the invented addresses."""
+    """Keep the search for shards, and any query that `answer_with` misses, away from the invented addresses."""
     monkeypatch.setattr(fastkv.cli.shard_choice, "each_shard", lambda endpoints, timeout_s: [endpoints])
+    monkeypatch.delattr(Dialer, "open")
+
+
+def answer_with(monkeypatch: pytest.MonkeyPatch, ask: Any) -> None:
+    async def fetch_statuses(addresses: list[Any], timeout_s: float) -> Any:
+        return ask(",".join(map(str, addresses)), timeout_s)
+
+    monkeypatch.setattr(fastkv.cli.node_status, "fetch_statuses", fetch_statuses)
 
 
 def said(own: str, state: str, leader: str | None, term: int = 3) -> dict[str, Any]:
@@ -39,11 +48,7 @@ def said(own: str, state: str, leader: str | None, term: int = 3) -> dict[str, A
 def test_status_combines_the_reports_of_all_nodes(
     answers: list[Any], leader: str | None, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        fastkv.cli.node_status,
-        "endpoint_statuses",
-        lambda endpoints, timeout_s: dict(zip(("x:1", "y:2"), answers, strict=True)),
-    )
+    answer_with(monkeypatch, lambda endpoints, timeout_s: dict(zip(("x:1", "y:2"), answers, strict=True)))
     result = run("cluster", "status", "--json")
     view = json.loads(result.stdout)
     assert (result.exit_code, view["leader"]) == (status, leader)
@@ -62,7 +67,7 @@ def test_status_shows_a_non_member_and_never_counts_it_as_leader(monkeypatch: py
     waiting = {**said("b", "Follower", None), "nodes": {}}
     removed = {**said("c", "Leader", None), "nodes": said("a", "Follower", None)["nodes"]}
     answers = {"x:1": said("a", "Leader", "a"), "y:2": waiting, "z:3": removed}
-    monkeypatch.setattr(fastkv.cli.node_status, "endpoint_statuses", lambda endpoints, timeout_s: answers)
+    answer_with(monkeypatch, lambda endpoints, timeout_s: answers)
     result = run("cluster", "status", "--json")
     view = json.loads(result.stdout)
     assert (result.exit_code, view["leader"]) == (0, "a")
@@ -76,7 +81,7 @@ def test_the_leader_s_own_report_takes_precedence(monkeypatch: pytest.MonkeyPatc
     import fastkv.cli.node_status as module
 
     def answered(*answers: Any) -> str:
-        monkeypatch.setattr(module, "endpoint_statuses", lambda endpoints, timeout_s: dict(enumerate(answers)))
+        answer_with(monkeypatch, lambda endpoints, timeout_s: dict(enumerate(answers)))
         return str(module.leader_address("unused", 1.0))
 
     assert answered(said("b", "Follower", "old"), said("a", "Leader", "a")) == "a:1"
@@ -100,7 +105,7 @@ def test_members_missing_from_the_endpoints_are_queried_too(monkeypatch: pytest.
         asked.append(endpoints)
         return {endpoint: answers[endpoint] for endpoint in endpoints.split(",")}
 
-    monkeypatch.setattr(fastkv.cli.node_status, "endpoint_statuses", ask)
+    answer_with(monkeypatch, ask)
     view = json.loads(run("cluster", "status", "--endpoints", "x:1", "--json").stdout)
     assert [(node["address"], node["state"]) for node in view["nodes"]] == [
         ("x:1", "Follower"), ("b:1", "Follower"), ("c:1", "Unreachable"),
@@ -132,6 +137,6 @@ def test_every_member_is_listed_once_by_name(
             for at in endpoints.split(",")
         }
 
-    monkeypatch.setattr(fastkv.cli.node_status, "endpoint_statuses", ask)
+    answer_with(monkeypatch, ask)
     view = json.loads(run("cluster", "status", "--endpoints", endpoints, "--json").stdout)
     assert [(node["id"], node["address"]) for node in view["nodes"]] == expected

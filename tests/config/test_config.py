@@ -117,6 +117,10 @@ def test_a_variable_overrides_pop_recovery(write: Write) -> None:
 @pytest.mark.parametrize(
     ("variable", "value", "problem"),
     [
+        ("KV_ADVERTISE_HOST", "kv1.example.com:9001", "use one without a port"),
+        ("KV_ADVERTISE_HOST", "https://kv1", "not a valid host name"),
+        ("KV_ADVERTISE_HOST", "[::]", "not an address that clients can connect to"),
+        ("KV_HTTP_ADVERTISE_ADDRESS", "https://kv1:443", "use HOST:PORT or auto"),
         ("KV_REDIS_ADVERTISE_ADDRESS", "kv1.example.com", "use HOST:PORT or auto"),
         ("KV_REDIS_ADVERTISE_ADDRESS", "redis://kv1:6379", "use HOST:PORT or auto"),
         ("KV_REDIS_ADVERTISE_ADDRESS", "0.0.0.0:6379", "not an address that clients can connect to"),

@@ -15,7 +15,7 @@ ports:
   redisCluster: 7000
   etcd: 2379
 
-# The host to which Sentinel, the cluster protocol and etcd's member list send clients. It must contain $(POD_NAME).
+# The host to which all APIs send clients. It must contain $(POD_NAME).
 advertisedHost: ""            # default: $(POD_NAME).NAME-peers.NAMESPACE.svc
 redisClusterHost: ""          # one host for all nodes in the cluster protocol instead, such as NAME.NAMESPACE.svc
 

@@ -326,7 +326,8 @@ class BinaryServer:
         else:
             allowance = self._service.addresses.of(network_of(connection.get_extra_info))
             connection.configure(Role.CLIENT, "", frame_bytes, caller, allowance)
-        leader, address = self._service.reports.leader()
+        reports = self._service.reports
+        leader, address = reports.leader() if is_peer else reports.leader_for_clients()
         reply = HelloReply(
             version,
             frame_bytes,

@@ -8,7 +8,7 @@ from typing import Any
 from fastkv._core.grpc.call import Call, Handler
 from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
 from fastkv.api.etcd.schema import pb
-from fastkv.config import NodeConfig
+from fastkv.config import HostPort, NodeConfig
 from fastkv.config.settings import AUTO
 from fastkv.node import NodeStatus
 from fastkv.node.cluster.members import describe_member
@@ -17,11 +17,13 @@ from fastkv.node.cluster.members import describe_member
 def client_url(context: Context, node: NodeStatus) -> str:
     """Return the URL at which clients reach this node's etcd port.
 
-    The address that the node listens on may be a wildcard, so the host is that of its advertised HTTP address.
+    The address that the node listens on may be a wildcard, so the default host is that of its HTTP address.
     """
     config = context.service.config
     if config.server.etcd_advertise_url != AUTO:
         return config.server.etcd_advertise_url
+    if config.server.advertise_host != AUTO:
+        return f"{_scheme(config)}://{HostPort(config.server.advertise_host, config.server.etcd_port)}"
     member = next((each for each in node.membership.members if each.node_id == config.node_id), None)
     address = member and (member.http or member.raft)
     return f"{_scheme(config)}://{address.rpartition(':')[0]}:{config.server.etcd_port}" if address else ""

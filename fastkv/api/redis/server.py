@@ -20,7 +20,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
 from fastkv.api.receive_budget import ReceiveBudget
-from fastkv.api.redis import discovery, master, planned_failover
+from fastkv.api.redis import master, planned_failover
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
@@ -138,8 +138,8 @@ class RedisServer:
         connection.feed(received)
 
     def report(self) -> dict[str, Any]:
-        """Return what the peers need to announce this node, and to agree on a master."""
-        return discovery.report(self._config) | {master.REPORT_FIELD: self._clients.masters.report.encode()}
+        """Return what the peers need to agree on a master."""
+        return {master.REPORT_FIELD: self._clients.masters.report.encode()}
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node. The cluster port is left to `drain_cluster_port`."""

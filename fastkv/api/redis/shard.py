@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from fastkv._core.redis.growth import DiskState
-from fastkv.api.redis.discovery import cluster_id, peer_address, port_address, redis_address
+from fastkv.api.redis.discovery import cluster_id, endpoints_of, peer_address, port_address
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import HostPort
 from fastkv.node import NodeStatus
@@ -91,9 +91,7 @@ def list_endpoints(clients: ClientRegistry) -> dict[Endpoints, bool]:
     config, status, primary = clients.service.config, clients.service.status(), describe_shard(clients).primary
     online, found = _online_members(clients.service, status), {}
     for member in status.membership.members:
-        name = member.node_id
-        redis = port_address(config, status, name, "redis_cluster") or redis_address(config, status, name)
-        found[Endpoints(name, str(peer_address(config, status, name)), member.http, str(redis))] = name in online
+        found[endpoints_of(config, status, member)] = member.node_id in online
 
     def rank(node: Endpoints) -> tuple[bool, bool, bool]:
         is_primary = primary is not None and primary.id == cluster_id(config.cluster.name, node.node_id)

@@ -27,7 +27,6 @@ from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.cli.shard.clusters import endpoints_of
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
@@ -197,10 +196,10 @@ def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, target: str | N
             raise click.UsageError("each shard has its own RDB file: pass a FILE such as dump.rdb")
         if not shards:
             _write_rdb(file, endpoints, "", timeout_s, target=target, as_json=as_json)
-        for shard in shards:
+        for shard, addresses in shards.items():
             path = file.with_stem(f"{file.stem}-{quote(shard.name, safe='')}")
             click.echo(f"writing {path}", err=True)
-            _write_rdb(path, endpoints_of(shard), shard.name, timeout_s, target=target, as_json=as_json)
+            _write_rdb(path, addresses, shard.name, timeout_s, target=target, as_json=as_json)
 
 
 def _write_rdb(

@@ -8,12 +8,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any, Self, TypeVar
 
 from fastkv.cli.client_factory import client_tls, credentials
 from fastkv.cli.import_export.sync_stream import SyncStream
 from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
+from fastkv.client.advertised import ShardAddresses, node_addresses, shard_addresses
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
 from fastkv.shard_map import Shard
@@ -129,7 +131,8 @@ class RespClient:
     def __init__(self, endpoints: str, timeout_s: float, *, cluster: str = "") -> None:
         self._cluster = cluster
         self.threads = ThreadPoolExecutor(THREADS)
-        self._addresses = list(parse_endpoints(endpoints))
+        self._addresses = {"": ShardAddresses(parse_endpoints(endpoints), [])}
+        """By shard. The empty name stands for the cluster at the endpoints."""
         self._timeout_s = timeout_s
         self._tls, self._credentials = client_tls(), credentials()
         self._endpoints = endpoints
@@ -210,9 +213,10 @@ class RespClient:
 
     def _connect(self, shard: Shard, attempt: int) -> Connection:
         """Connect to the first node that responds. Each attempt starts with another node."""
-        addresses, causes = list(map(Address.parse, shard.addresses)) or self._find_members(), []
+        addresses, fallbacks = self._addresses[shard.name]
         first = attempt % len(addresses)
-        for address in addresses[first:] + addresses[:first]:
+        causes = []
+        for address in dict.fromkeys(addresses[first:] + addresses[:first] + fallbacks):
             try:
                 return self._open(shard, address)
             except (OSError, Interrupted) as error:
@@ -220,19 +224,29 @@ class RespClient:
                 causes.append(f"{address}: {error}")
         raise Interrupted("; ".join(causes))
 
-    def _find_members(self) -> list[Address]:
-        """Return the endpoints, followed by the other members if the user may read the status."""
-        if not self._knows_members:
-            try:
-                status = self._native(0).status()
-                members = [Address.parse(node["address"]) for node in status["nodes"].values()]
-                self._shards = list(map(Shard.from_json, status.get("shards", ())))
-                if not self._shards:
-                    self._cluster = status.get("cluster", self._cluster)
-            except (RequestError, NotDone):
-                members = []
-            self._addresses, self._knows_members = list(dict.fromkeys(self._addresses + members)), True
-        return self._addresses
+    def _find_members(self) -> None:
+        """Learn the other members and the shards, if the user may read the status."""
+        if self._knows_members:
+            return
+        with suppress(RequestError, NotDone):
+            self._learn(self._native(0).status())
+        self._knows_members = True
+
+    def _learn(self, status: dict[str, Any]) -> None:
+        endpoints = parse_endpoints(self._endpoints)
+        is_inside = any(Address.parse(node["address"]) in endpoints for node in status["nodes"].values())
+        members = [
+            node_addresses(node["address"], node.get("advertised_address", ""), is_inside=is_inside)
+            for node in status["nodes"].values()
+        ]
+        shards = list(map(Shard.from_json, status.get("shards", ())))
+        reached = dict.fromkeys(endpoints, status.get("cluster", ""))
+        preferred = list(dict.fromkeys(endpoints + [addresses[0] for addresses in members]))
+        own = ShardAddresses(preferred, [address for addresses in members for address in addresses[1:]])
+        self._addresses |= shard_addresses(shards, endpoints, reached) | {"": own}
+        self._shards = shards
+        if not shards:
+            self._cluster = status.get("cluster", self._cluster)
 
     def _open(self, shard: Shard, address: Address) -> Connection:
         stream = socket.create_connection((address.host, address.port), self._timeout_s)

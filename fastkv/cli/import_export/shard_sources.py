@@ -8,18 +8,18 @@ from contextlib import contextmanager
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.import_export.resp_client import RespClient
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters
 from fastkv.client import Client
 from fastkv.codec import prefix_end
 from fastkv.shard_map import Shard, slot_of_range
 
 
 @contextmanager
-def find_shards(endpoints: str, timeout_s: float) -> Iterator[list[Shard]]:
-    """Yield the shards if there are several. Afterwards, raise ChangeRefused if one has split."""
+def find_shards(endpoints: str, timeout_s: float) -> Iterator[dict[Shard, str]]:
+    """Yield the shards and their endpoints if there are several. Afterwards, raise ChangeRefused if one has split."""
     clusters = Clusters(timeout_s)
     shards = asyncio.run(clusters.current_shards(endpoints))
-    yield shards if len(shards) > 1 else []
+    yield {shard: clusters.endpoints_of(shard) for shard in shards} if len(shards) > 1 else {}
     asyncio.run(clusters.require_unchanged(endpoints, shards))
 
 
@@ -27,7 +27,7 @@ def each_shard(endpoints: str, timeout_s: float, prefix: bytes) -> Generator[tup
     """Yield the clients for each cluster that may have keys with a prefix."""
     slot = slot_of_range(prefix, prefix_end(prefix))
     with find_shards(endpoints, timeout_s) as shards:
-        chosen = {shard.name: endpoints_of(shard) for shard in shards if slot is None or shard.owns(slot)}
+        chosen = {shard.name: each for shard, each in shards.items() if slot is None or shard.owns(slot)}
         for name, each in (chosen or {"": endpoints}).items():
             with (
                 connect(each, timeout=timeout_s, follow_leader=not shards, cluster=name) as kv,

@@ -15,7 +15,7 @@ from fastkv.cli.options import NonEmptyPath, cluster_options
 from fastkv.cli.output import exit_status_for, fail, print_json, warn
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard.backup_run import BackupRun, describe_endpoints
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.snapshot import USE_DIRECTORY, exit_on_file_error, lower_priority, print_saved, warn_if_unverified
 from fastkv.errors import BackupExists, BadBackup, ChangeRefused, FastKVError
 from fastkv.offline.backup_files import receive_backup, store_backup
@@ -25,10 +25,10 @@ from fastkv.offline.retention import Policy, apply_to_file, apply_to_set
 from fastkv.shard_map import Shard
 
 
-def save(shard: Shard, file: Path) -> dict[str, Any]:
+def save(clusters: Clusters, shard: Shard, file: Path) -> dict[str, Any]:
     """Save and verify a backup, and describe it. It does not count as the shard's last backup."""
     receive = partial(receive_backup, directory=file.parent, name=lambda _: file, progress=lambda *_: None)
-    return fetch_backup(endpoints_of(shard), shard.name, False, BACKUP_TIMEOUT_S, receive)
+    return fetch_backup(clusters.endpoints_of(shard), shard.name, False, BACKUP_TIMEOUT_S, receive)
 
 
 def file_of(directory: Path, name: str) -> Path:
@@ -171,7 +171,7 @@ def _save_shards(run: BackupRun, destination: Destination, retention: Policy | N
     stored = run.stored
     for each in stored.shards:
         warn_if_unverified(each.backup)
-        report_backup(endpoints_of(each.shard), each.backup)
+        report_backup(run.clusters.endpoints_of(each.shard), each.backup)
         if not as_json:
             click.echo(f"saved {each.backup['file']}: slots {each.shard.slots_text}, {each.backup['keys']:,} keys")
     result: dict[str, Any] = {"shards": [each.to_json() for each in stored.shards]}

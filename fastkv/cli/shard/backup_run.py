@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 
 from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, send_report
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, StorageError, Unsupported, WrongCluster
 from fastkv.offline.backup_files import store_backup
@@ -51,11 +51,11 @@ def _describe_others(clusters: Clusters, endpoints: str, destination: Destinatio
     addresses = {str(address) for address in parse_endpoints(endpoints)}
 
     def is_at_endpoints(shard: Shard) -> bool:
-        return not addresses.isdisjoint(shard.addresses)
+        return any(node.raft in addresses or node.binary in addresses for node in shard.nodes)
 
     for stored in find_sets(destination, destination.sizes(), lambda error: None):       # an older one may do
         shards = [each.shard for each in stored.shards]
-        others = [endpoints_of(shard) for shard in shards if not is_at_endpoints(shard)]
+        others = [asyncio.run(clusters.locate(shard)) for shard in shards if not is_at_endpoints(shard)]
         if others and any(map(is_at_endpoints, shards)):
             try:
                 found = asyncio.run(clusters.at_endpoints(",".join(others)))
@@ -70,7 +70,7 @@ class BackupRun:
 
     def __init__(self, clusters: Clusters, known: list[Description], destination: Destination, name: str) -> None:
         assert known[0].record is not None
-        self._clusters = clusters
+        self.clusters = clusters
         self._known = known
         self._deployment = known[0].record.deployment
         self._destination = destination
@@ -101,14 +101,14 @@ class BackupRun:
 
     async def _ask(self, shard: Shard) -> None:
         try:
-            found = await self._clusters.describe(shard)
+            found = await self.clusters.describe(shard)
         except FastKVError as error:
             self.failures[shard.name] = error
             return
         if found.role == RESTORED:
             self.failures[shard.name] = _not_initialized(found)
         elif found.record is None or (found.cluster.name, found.record.deployment) != (shard.name, self._deployment):
-            message = f"another cluster, {found.cluster.name!r}, is at {endpoints_of(shard)}"
+            message = f"another cluster, {found.cluster.name!r}, is at {self.clusters.endpoints_of(shard)}"
             self.failures[shard.name] = WrongCluster(message)
         else:
             self._known.insert(0, found)
@@ -119,7 +119,7 @@ class BackupRun:
         if shard is None:
             return job
         request = {"do": "backup_claim", "run": f"{run} {self._destination.locate('')}", "by": job}
-        async with self._clusters.connect(endpoints_of(shard), timeout=self._clusters.timeout_s) as kv:
+        async with await self.clusters.client(shard) as kv:
             return str((await send_report(kv, request))["by"])
 
     def save(self) -> None:
@@ -140,8 +140,9 @@ class BackupRun:
     def _save_shard(self, shard: Shard) -> None:
         name_for = partial(self._writer.name_for, shard, self._deployment)
         store = partial(store_backup, destination=self._destination, name_for=name_for)
+        endpoints = self.clusters.endpoints_of(shard)
         try:
-            self._writer.add(shard, fetch_backup(endpoints_of(shard), shard.name, False, BACKUP_TIMEOUT_S, store))
+            self._writer.add(shard, fetch_backup(endpoints, shard.name, False, BACKUP_TIMEOUT_S, store))
         except FastKVError as error:
             self.failures[shard.name] = error
         except OSError as error:

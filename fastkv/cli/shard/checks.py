@@ -51,8 +51,8 @@ async def check_joining(
     Of the `neighbours`, which are not asked, only the addresses count.
     """
     findings, models = Findings(), serving or joining[:1]
-    reports = await asyncio.gather(*(clusters.report_nodes(each.addresses, each.name, models[0]) for each in joining))
-    answers = await asyncio.gather(*(clusters.report_nodes(each.addresses, each.name) for each in models))
+    reports = await asyncio.gather(*(clusters.report_nodes(each, models[0]) for each in joining))
+    answers = await asyncio.gather(*map(clusters.report_nodes, models))
     model_reports = [report for each in answers for report in each.values() if isinstance(report, NodeReport)]
     if not model_reports:
         findings.warnings.append(f"no node of {models[0].name!r} has reported its settings, so they were not compared")
@@ -70,7 +70,7 @@ async def check_joining(
 
 async def check_login(clusters: Clusters, cluster: Shard) -> list[str]:
     """Check a cluster that becomes the only shard, and conclude as `Findings` does. It may be full or degraded."""
-    findings, reports = Findings(), await clusters.report_nodes(cluster.addresses, cluster.name, cluster)
+    findings, reports = Findings(), await clusters.report_nodes(cluster, cluster)
     for node in cluster.nodes:
         label, report = f"{node.node_id} of {cluster.name!r}", reports[node.raft]
         if isinstance(report, FastKVError):
@@ -115,7 +115,7 @@ def _check_addresses(shards: Iterable[Shard], joining: Sequence[Shard], findings
     """Refuse an address that two shards announce, as after copying a configuration. Redirects would loop."""
     owners: dict[str, str] = {}
     for shard in shards:
-        for address in {address for node in shard.nodes for address in (node.http, node.redis)}:
+        for address in {address for node in shard.nodes for address in (node.http, node.redis, node.binary) if address}:
             if owners.setdefault(address, shard.name) != shard.name and shard in joining:
                 findings.refusals.append(
                     f"{shard.name!r} and {owners[address]!r} both announce {address}; give each its own addresses"
@@ -128,7 +128,7 @@ async def nodes_behind(
     """Ask each node of the shards. Return what `describe_lag` says about them, and the shards that are silent."""
     behind, silent = [], []
     shards = list(shards)
-    answers = await asyncio.gather(*(clusters.describe_nodes(each.addresses, each.name) for each in shards))
+    answers = await asyncio.gather(*map(clusters.describe_nodes, shards))
     for shard, by_address in zip(shards, answers, strict=True):
         # A node without a leader serves nothing, and learns the rest before it does.
         found = {address: each for address, each in by_address.items() if isinstance(each, Description) and each.leader}

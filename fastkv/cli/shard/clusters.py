@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from fastkv.cli.client_factory import async_client
+from fastkv.cli.node_status import canonical_address
+from fastkv.cli.reachable import find_addresses
 from fastkv.cli.shard.waiting import POLL_S, NotYet
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
@@ -17,15 +19,13 @@ from fastkv.client.marshalling import error_from_reply
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Opcode, Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported
-from fastkv.shard_map import Shard, resolve
+from fastkv.shard_map import Endpoints, Shard, resolve
 from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, encode_claim
 
 T = TypeVar("T")
 
-
-def endpoints_of(shard: Shard) -> str:
-    """Return a shard's addresses in the form of --endpoints."""
-    return ",".join(shard.addresses)
+SHARED_ADDRESS = "advertise an address for each node, or run this command on the nodes' network"
+_DESCRIBE = bytes([Ask.DESCRIPTION])
 
 
 def is_same_cluster(one: Shard, other: Shard) -> bool:
@@ -34,11 +34,34 @@ def is_same_cluster(one: Shard, other: Shard) -> bool:
     return one.name == other.name and not is_apart
 
 
-class Clusters(NamedTuple):
+class Clusters:
     """Sends each request on a new connection. The methods raise FastKVError."""
 
-    timeout_s: float
-    connect: Callable[..., AsyncClient] = async_client
+    def __init__(self, timeout_s: float, connect: Callable[..., AsyncClient] = async_client) -> None:
+        self.timeout_s = timeout_s
+        self.connect = connect
+        self._aliases: dict[str, str] = {}
+        """The operator's address at which a node has answered, by its peer address."""
+        self._reachable: dict[str, str] = {}
+        """The address that the command uses for a node, by its peer address."""
+
+    # -- the way to a cluster ------------------------------------------------------------------------------------------
+
+    async def locate(self, cluster: Shard) -> str:
+        """Find the addresses at which this command reaches a cluster, and return them as `endpoints_of` does."""
+        if any(node.raft not in self._reachable for node in cluster.nodes):
+            advertised = {node.raft: node.binary for node in cluster.nodes}
+            aliases = {node.raft: self._aliases.get(node.raft, "") for node in cluster.nodes}
+            self._reachable |= await find_addresses(cluster.name, advertised, aliases, connect=self.connect)
+        return self.endpoints_of(cluster)
+
+    def endpoints_of(self, cluster: Shard) -> str:
+        """Return a cluster's addresses in the form of --endpoints: those that `locate` has found, or the peers'."""
+        return ",".join(dict.fromkeys(self._reachable.get(peer, peer) for peer in cluster.addresses))
+
+    async def client(self, cluster: Shard, **options: object) -> AsyncClient:
+        """Return a client that is bound to a cluster."""
+        return self.connect(await self.locate(cluster), timeout=self.timeout_s, cluster=cluster.name, **options)
 
     # -- a cluster -----------------------------------------------------------------------------------------------------
 
@@ -46,13 +69,14 @@ class Clusters(NamedTuple):
         """Describe a cluster after a read round."""
         if not cluster.nodes:
             raise Unavailable(f"the node has not joined cluster {cluster.name!r} yet")
-        options = {"timeout": self.timeout_s, "cluster": cluster.name, "follow_leader": False}
-        async with self.connect(endpoints_of(cluster), **options) as kv:
-            return await kv._router.seed.describe(None)
+        async with await self.client(cluster, follow_leader=False) as kv:
+            found = await kv._router.seed.describe(None)
+        await self.locate(found.cluster)        # its members may have changed
+        return found
 
     async def change(self, cluster: Shard, action: str, **fields: object) -> dict[str, Any]:
         """Send a request of `service.shards.changes`. Raise NotYet if it has met another change, such as a duty's."""
-        async with self.connect(endpoints_of(cluster), timeout=self.timeout_s, cluster=cluster.name) as kv:
+        async with await self.client(cluster) as kv:
             try:
                 return await kv.admin({"do": "shard", "action": action, **fields})
             except ChangeRefused as error:
@@ -66,7 +90,7 @@ class Clusters(NamedTuple):
         """Describe each cluster that one of the endpoints belongs to, even without a leader."""
         addresses, deadline = list(map(str, parse_endpoints(endpoints))), time.monotonic() + self.timeout_s
         while True:
-            outcomes = (await self.describe_nodes(addresses)).values()
+            outcomes = await asyncio.gather(*map(self._describe_endpoint, addresses))
             found: list[Description] = []
             for node in [each for each in outcomes if isinstance(each, Description)]:
                 if not any(is_same_cluster(node.cluster, each.cluster) for each in found):
@@ -79,6 +103,17 @@ class Clusters(NamedTuple):
             if time.monotonic() >= deadline:
                 raise Unavailable("no node is reachable: " + "; ".join(map(str, errors)))
             await asyncio.sleep(POLL_S)
+
+    async def _describe_endpoint(self, address: str) -> Description | FastKVError:
+        """Describe the node at one of the operator's addresses, which may be the only way to it."""
+        try:
+            node_id, found = await self._ask_node(address, "", _DESCRIBE, Description.decode)
+        except FastKVError as error:
+            return error
+        for node in found.cluster.nodes:
+            if node.node_id == node_id and canonical_address(address) != canonical_address(node.raft):
+                self._aliases[node.raft] = address
+        return found
 
     async def identify(self, endpoints: str) -> Description:
         """Describe the cluster at the endpoints after a read round. Raise ChangeRefused if they lead to several."""
@@ -105,7 +140,10 @@ class Clusters(NamedTuple):
         async with self.connect(endpoints, timeout=self.timeout_s) as kv:
             if not (await kv.status()).get("shards"):
                 return []
-            return [each.cluster for each in await kv._router.on_all(None, lambda route: route.describe(None))]
+            shards = [each.cluster for each in await kv._router.on_all(None, lambda route: route.describe(None))]
+        await self.at_endpoints(endpoints)
+        await asyncio.gather(*map(self.locate, shards))
+        return shards
 
     async def require_unchanged(self, endpoints: str, shards: list[Shard]) -> None:
         """Raise ChangeRefused if slots have moved since `current_shards` returned these."""
@@ -114,32 +152,33 @@ class Clusters(NamedTuple):
 
     # -- single nodes --------------------------------------------------------------------------------------------------
 
-    async def describe_nodes(self, addresses: Iterable[str], name: str = "") -> dict[str, Description | FastKVError]:
-        """Return what each node knows, or why it does not say. With a name, it must belong to that cluster."""
-        return await self._ask_nodes(addresses, name, bytes([Ask.DESCRIPTION]), Description.decode)
+    async def describe_nodes(self, cluster: Shard) -> dict[str, Description | FastKVError]:
+        """Return what each node of a cluster knows, or why it does not say, by its peer address."""
+        return await self._ask_nodes(cluster, _DESCRIBE, Description.decode)
 
-    async def report_nodes(
-        self, addresses: Iterable[str], name: str, login_at: Shard | None = None
-    ) -> dict[str, NodeReport | FastKVError]:
-        """Return the report of each node of a cluster, or why there is none."""
+    async def report_nodes(self, cluster: Shard, login_at: Shard | None = None) -> dict[str, NodeReport | FastKVError]:
+        """Return the report of each node of a cluster, or why there is none, by its peer address."""
         request = bytes([Ask.NODE]) + (b"" if login_at is None else encode_claim("", login_at))
-        return await self._ask_nodes(addresses, name, request, NodeReport.decode)
+        return await self._ask_nodes(cluster, request, NodeReport.decode)
 
     async def _ask_nodes(
-        self, addresses: Iterable[str], name: str, request: bytes, decode: Callable[[bytes], T]
+        self, cluster: Shard, request: bytes, decode: Callable[[bytes], T]
     ) -> dict[str, T | FastKVError]:
-        async def ask(address: str) -> tuple[str, T | FastKVError]:
+        async def ask(node: Endpoints) -> tuple[str, T | FastKVError]:
+            address = self._reachable.get(node.raft, node.raft)
             try:
-                return address, decode(await self._ask_node(address, name, request))
+                node_id, answer = await self._ask_node(address, cluster.name, request, decode)
             except FastKVError as error:
-                return address, error
-            except ValueError as error:
-                return address, ProtocolError(f"invalid response from {address}: {error}")
+                return node.raft, error
+            if address != node.raft and node_id != node.node_id:
+                return node.raft, Unavailable(f"{address} leads to {node_id}; {SHARED_ADDRESS}")
+            return node.raft, answer
 
-        return dict(await asyncio.gather(*map(ask, addresses)))
+        await self.locate(cluster)
+        return dict(await asyncio.gather(*map(ask, cluster.nodes)))
 
-    async def _ask_node(self, address: str, name: str, request: bytes) -> bytes:
-        """Send a SHARD request once. A client would retry a node that is down until its timeout."""
+    async def _ask_node(self, address: str, name: str, request: bytes, decode: Callable[[bytes], T]) -> tuple[str, T]:
+        """Send a SHARD request once, and return the node's ID and answer. A client would retry a node that is down."""
         unconnected = self.connect(address, cluster=name)
         settings = replace(unconnected._cluster._settings, connect_timeout_s=self.timeout_s)
         try:
@@ -156,4 +195,7 @@ class Clusters(NamedTuple):
             raise Unsupported(f"{address} runs a release that is too old for this command; upgrade all nodes")
         if reply.status != Status.OK:
             raise error_from_reply(reply)
-        return reply.body
+        try:
+            return connection.hello.node_id, decode(reply.body)
+        except ValueError as error:
+            raise ProtocolError(f"invalid response from {address}: {error}") from None

@@ -18,7 +18,7 @@ from fastkv.cli.shard.waiting import NotYet
 from fastkv.config import NodeConfig, load_config, load_file
 from fastkv.errors import FastKVError, NotDone, RestoreRefused
 from fastkv.offline.backup_files import read_trailer
-from fastkv.shard_map import Split
+from fastkv.shard_map import Endpoints, Shard, Split
 from fastkv.wire.shards import STANDBY, Description, NodeReport
 
 STDERR = 2
@@ -46,10 +46,12 @@ class NewCluster:
         self.name = self._settings.name
         self.addresses = {node_id: str(node.raft) for node_id, node in self._settings.nodes.items()}
         self.endpoints = ",".join(self.addresses.values())
+        nodes = tuple(Endpoints(node_id, address, http="", redis="") for node_id, address in self.addresses.items())
+        self._cluster = Shard(self.name, nodes=nodes)
 
     async def replays(self, split: Split) -> bool:
         """Return whether all nodes already run as a standby of this split. The replay then verifies their state."""
-        answers = await self._clusters.describe_nodes(self.addresses.values(), self.name)
+        answers = await self._clusters.describe_nodes(self._cluster)
         return all(
             isinstance(each, Description) and each.role == STANDBY and each.record and each.record.split == split
             for each in answers.values()
@@ -58,7 +60,7 @@ class NewCluster:
     async def survey(self, backup: Path) -> dict[str, NodeReport | FastKVError]:
         """Return each node's report, or why it is not running. Raise RestoreRefused if anything else answers."""
         identity = read_trailer(backup).identity
-        answers = await self._clusters.report_nodes(self.addresses.values(), self.name)
+        answers = await self._clusters.report_nodes(self._cluster)
         reports = {node_id: answers[address] for node_id, address in self.addresses.items()}
         for node_id, report in reports.items():
             if problem := self._describe_mismatch(node_id, report, identity):

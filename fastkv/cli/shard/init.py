@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.shard.checks import check_joining, check_login, nodes_behind
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import Decisions, Displaced, Plan, Step, claim_of, is_serving, plan
 from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed, until_done
 from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated, WrongType
@@ -81,13 +82,13 @@ async def _prepare(clusters: Clusters, listed: list[Shard], decisions: Decisions
 
 
 async def _has_keys(clusters: Clusters, cluster: Shard) -> bool:
-    async with clusters.connect(endpoints_of(cluster), timeout=clusters.timeout_s) as kv:
+    async with await clusters.client(cluster) as kv:
         return bool((await kv.status())["health"]["keys"])
 
 
 def _read_import_state(clusters: Clusters, cluster: Shard) -> dict[str, Any] | None:
     """Return what `fastkv import --follow` has recorded in a cluster, if anything."""
-    with RespClient(endpoints_of(cluster), clusters.timeout_s) as client:
+    with RespClient(clusters.endpoints_of(cluster), clusters.timeout_s, cluster=cluster.name) as client:
         state = client.run(0, lambda connection: connection.call("HGET", STATE_KEY, "state"), what="the import's state")
     return None if state is None else dict(json.loads(state))
 
@@ -103,7 +104,7 @@ def _require_followed(clusters: Clusters, cluster: Shard) -> int:
 
 async def _require_whole(clusters: Clusters, cluster: Shard) -> None:
     """Refuse to give all slots to the copy of one shard of a Redis Cluster."""
-    async with clusters.connect(endpoints_of(cluster), timeout=clusters.timeout_s) as kv:
+    async with await clusters.client(cluster) as kv:
         try:
             has_state = await kv.get(STATE_KEY) is not None
         except WrongType:       # it is a hash
@@ -125,16 +126,17 @@ async def _require_gone(clusters: Clusters, displaced: Displaced, found: list[De
         return      # a copy of all shards may run beside the original, and never contacts it
     takes = f"{displaced.successor!r} would take slots of shard {shard.name!r}"
     listed = {address for each in found for address in each.cluster.addresses}
-    unlisted = [address for address in shard.addresses if address not in listed]
-    for address, answer in (await clusters.describe_nodes(unlisted, shard.name)).items():
+    unlisted = tuple(node for node in shard.nodes if node.raft not in listed)
+    for address, answer in (await clusters.describe_nodes(replace(shard, nodes=unlisted))).items():
         if _may_serve(answer):
             raise ChangeRefused(f"{takes}, which still runs at {address}: list it too, or stop all its nodes for good")
     if not displaced.is_accepted:
+        endpoints = clusters.endpoints_of(shard)
         raise ChangeRefused(
-            f"{takes}, whose data is newer. List {shard.name!r} ({endpoints_of(shard)}), or a cluster restored from "
+            f"{takes}, whose data is newer. List {shard.name!r} ({endpoints}), or a cluster restored from "
             f"its own backup. If it is lost for good, pass --destroyed {shard.name}"
         )
-    if unlisted == shard.addresses and shard.name not in {each.cluster.name for each in found if is_serving(each)}:
+    if unlisted == shard.nodes and shard.name not in {each.cluster.name for each in found if is_serving(each)}:
         for each in running:
             if shard.name in each.responding:
                 raise NotYet(f"{takes}, which {each.cluster.name!r} can still reach: stop all its nodes for good")

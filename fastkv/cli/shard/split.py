@@ -6,7 +6,7 @@ import asyncio
 import time
 
 from fastkv.cli.shard.checks import check_joining, nodes_behind
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import is_serving
 from fastkv.cli.shard.waiting import POLL_S, NotYet, Report, Unconfirmed
 from fastkv.errors import ChangeRefused, NotDone, WrongCluster
@@ -173,7 +173,7 @@ class Cancel:
     async def _cancel_release(self, source: Description, record: ShardRecord) -> None:
         standby = next(shard for shard in record.others if shard.slots & record.released)
         must_confirm = f"standby {standby.name!r} must confirm, unless it is destroyed (--force)"
-        answers = await self._clusters.describe_nodes(standby.addresses, standby.name)
+        answers = await self._clusters.describe_nodes(standby)
         alive = [each for each in answers.values() if isinstance(each, Description) and self._is_chosen(each, record)]
         if any(map(is_serving, alive)):
             raise ChangeRefused(f"{standby.name!r} has taken the slots over, and shards never merge")
@@ -191,7 +191,8 @@ class Cancel:
             reason = "another cluster has its name" if isinstance(answer, Description) else answer
             raise NotYet(f"{must_confirm}: {reason}")
         if standby.name in source.responding and not any(isinstance(each, Description) for each in answers.values()):
-            raise NotYet(f"standby {standby.name!r} is not destroyed: its source reaches it at {endpoints_of(standby)}")
+            addresses = ",".join(standby.addresses)
+            raise NotYet(f"standby {standby.name!r} is not destroyed: its source reaches it at {addresses}")
         await self._clusters.change(self._source, "cancel", force=True)
 
     @staticmethod

@@ -86,7 +86,7 @@ def run(
             report(f"splitting slots {format_slots(begun.slots)} off shard {source.cluster.name}")
             if not asyncio.run(new.replays(begun)):
                 if not (backup := directory / pattern.format(begun.index)).exists():        # all nodes need the same
-                    save(source.cluster, backup)
+                    save(clusters, source.cluster, backup)
                 report(f"starting standby {new.name} from {backup}")
                 new.start(backup, Launch(["--standby"], deploy, ports_from(base_port)))
                 asyncio.run(wait(partial(new.prove, backup)))

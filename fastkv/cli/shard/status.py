@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import Any
 
 from fastkv.cli.node_status import fetch_statuses
-from fastkv.cli.shard.clusters import Clusters, endpoints_of, is_same_cluster
+from fastkv.cli.shard.clusters import Clusters, is_same_cluster
 from fastkv.cli.shard.plan import claim_of, is_serving
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError, PermissionDenied
@@ -67,7 +67,8 @@ async def survey(clusters: Clusters, endpoints: str) -> list[Row]:
     await _explain_conflicts(clusters, rows)
     for row in rows:
         if row.state == "retired":
-            row.advice += f". If those are not needed, stop its nodes. To serve them, {_advise_preferring(row, rows)}"
+            commands = _advise_preferring(clusters, row, rows)
+            row.advice += f". If those are not needed, stop its nodes. To serve them, {commands}"
     return rows
 
 
@@ -81,7 +82,8 @@ def _unlisted(clusters: list[Shard], listed: list[Shard]) -> list[Shard]:
 
 
 async def _describe(clusters: Clusters, shard: Shard) -> Row:
-    endpoints, row = endpoints_of(shard), Row(shard)
+    endpoints = await clusters.locate(shard)
+    row = Row(shard)
     words = {"name": shard.name, "endpoints": endpoints}
     try:
         found = await clusters.describe(shard)
@@ -90,7 +92,7 @@ async def _describe(clusters: Clusters, shard: Shard) -> Row:
             moving = format_slots(record.split.slots) if record.split else ""
             words |= {"source": record.own.name, "moving": moving, "claimed": record.claim.slots_text}
         with suppress(PermissionDenied):        # the rest needs no permission
-            async with clusters.connect(endpoints, timeout=clusters.timeout_s) as kv:
+            async with await clusters.client(shard) as kv:
                 row.fields["live_bytes"] = (await kv.admin({"do": "quotas"}))["cluster"]["live_bytes"]
             if found.role == STANDBY:
                 row.fields["replay"] = await clusters.change(found.cluster, "progress")
@@ -116,7 +118,8 @@ async def _explain_conflicts(clusters: Clusters, rows: list[Row]) -> None:
         text = f"{original.shard.name} and {copy.shard.name} both serve slots {format_slots(shared)}"
         if copy.found is not None and copy.found.record is not None and copy.found.record.restored_from:
             text += f"; {copy.shard.name} was restored from a backup of {copy.found.record.restored_from}"
-        advice = f"Stop the clients. To keep the keys of {original.shard.name}, {_advise_preferring(original, rows)}"
+        commands = _advise_preferring(clusters, original, rows)
+        advice = f"Stop the clients. To keep the keys of {original.shard.name}, {commands}"
         for row in pair:
             row.problems.append(text)
             row.advice, row.has_conflict = f"shares slots with another shard. {advice}", True
@@ -128,7 +131,7 @@ def _restored_last(row: Row) -> tuple[bool, int]:
     return record is not None and bool(record.restored_from), row.shard.epoch
 
 
-def _advise_preferring(winner: Row, rows: list[Row]) -> str:
+def _advise_preferring(clusters: Clusters, winner: Row, rows: list[Row]) -> str:
     """Return the commands that give a shard all slots that it claims, and first save the keys that this deletes."""
     assert winner.found is not None
     slots, steps, listed, flags = claim_of(winner.found).slots, [], [winner], []
@@ -137,11 +140,11 @@ def _advise_preferring(winner: Row, rows: list[Row]) -> str:
             continue
         name = row.shard.name
         if row.shard.slots & slots:
-            steps.append(f"run `fastkv snapshot save {name}.fkvbackup --endpoints {endpoints_of(row.shard)}`")
+            steps.append(f"run `fastkv snapshot save {name}.fkvbackup --endpoints {clusters.endpoints_of(row.shard)}`")
         if row.shard.slots & ~slots:
             listed.append(row)
         else:
             steps.append(f"stop the nodes of {name}")
             flags.append(f"--destroyed {name}")
-    arguments = [*(endpoints_of(row.shard) for row in listed), f"--prefer {winner.shard.name}", *flags]
+    arguments = [*(clusters.endpoints_of(row.shard) for row in listed), f"--prefer {winner.shard.name}", *flags]
     return ", then ".join([*steps, f"run `fastkv shard init {' '.join(arguments)}`"])

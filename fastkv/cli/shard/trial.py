@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from fastkv.cli.output import escape_for_terminal
-from fastkv.cli.shard.clusters import Clusters, endpoints_of
+from fastkv.cli.shard.clusters import Clusters
 from fastkv.errors import FastKVError
 from fastkv.shard_map import ALL_SLOTS, Shard
 from fastkv.wire.shards import ACTIVE, Description
@@ -38,7 +38,7 @@ def confirm_first_split(clusters: Clusters, source: Description, *, confirmed: b
 
 
 async def _fetch(clusters: Clusters, shard: Shard) -> dict[str, Any]:
-    async with clusters.connect(endpoints_of(shard), timeout=clusters.timeout_s, cluster=shard.name) as kv:
+    async with await clusters.client(shard) as kv:
         return await kv.admin({"do": "trial"})
 
 

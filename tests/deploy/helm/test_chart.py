@@ -93,6 +93,7 @@ def test_the_schema_names_an_invalid_value(value):
 
 
 def test_the_cluster_protocol_can_announce_one_host():
+    assert 'KV_ADVERTISE_HOST, value: "$(POD_NAME).example"' in template("advertisedHost=$(POD_NAME).example").stdout
     assert 'KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "kv.svc:7000"' in template("redisClusterHost=kv.svc").stdout
 
 

@@ -109,6 +109,8 @@ spec:
           env:
             {{- include "fastkv.env" . | nindent 12 }}
             - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
+            - {name: KV_ADVERTISE_HOST, value: "{{ $host }}"}
+            # An image of release 0.5 knows only the following variables.
             - {name: KV_REDIS_ADVERTISE_ADDRESS, value: "{{ $host }}:{{ .Values.ports.redis | default 9001 }}"}
             {{- with .Values.ports.redisCluster }}
             {{- $clusterHost := $.Values.redisClusterHost | default $host }}
