@@ -45,6 +45,12 @@ class EncodedReply(bytes):
     __slots__ = ()
 
 
+class VerbatimString(bytes):
+    """Text for people, which redis-cli prints without quoting. In RESP2 it is a bulk string."""
+
+    __slots__ = ()
+
+
 class NullArray:
     """The null array, which RESP2 distinguishes from the null bulk string."""
 
@@ -93,6 +99,8 @@ def _write(reply: Reply, protocol: int, parts: list[bytes]) -> None:
             parts.append(b"_\r\n" if protocol == 3 else b"*-1\r\n")
         case EncodedReply():
             parts.append(reply)
+        case VerbatimString() if protocol == 3:
+            parts += b"=%d\r\ntxt:" % (len(reply) + 4), reply, b"\r\n"
         case bytes() if len(reply) > COPIED_BYTES:
             parts += b"$%d\r\n" % len(reply), reply, b"\r\n"
         case bytes():

@@ -20,7 +20,7 @@ from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name, validate_name
 from fastkv.api.redis.commands.tracking import redirect_of
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
-from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
+from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.net.peer_address import format_address
 from fastkv.wire.peer_requests import ClientCommand, PeerReply
@@ -185,7 +185,7 @@ async def set_info(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT INFO."""
-    return f"{_format_client(session)}\n".encode()
+    return VerbatimString(f"{_format_client(session)}\n".encode())
 
 
 async def list_clients(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -193,7 +193,7 @@ async def list_clients(session: Session, arguments: Sequence[bytes]) -> Reply:
     async with session.timeout(Status.TIMEOUT), session.clients.listing:
         local = _list_local(_visible(session, "status"), arguments)
         replies = await _ask_peers(session, "status", [b"list", *arguments])
-    return b"".join([local, *(_body_of(reply) for reply in replies.values() if reply is not None)])
+    return VerbatimString(b"".join([local, *(_body_of(reply) for reply in replies.values() if reply is not None)]))
 
 
 def _list_local(shown: list[Session], arguments: Sequence[bytes]) -> bytes:

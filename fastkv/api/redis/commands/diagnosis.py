@@ -10,7 +10,7 @@ from fastkv.api.redis.command_table import Command, help_command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.diagnostics.monitor import PERMISSION
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.replies import OK, CommandError, Reply, printable
+from fastkv.api.redis.replies import OK, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.session import Session
 from fastkv.service.diagnostics import latency
 from fastkv.service.diagnostics.reports import MAX_ROWS, values_denied
@@ -82,7 +82,7 @@ async def graph(session: Session, arguments: Sequence[bytes]) -> Reply:
     if (spikes := _events(session).get(name := printable(arguments[0]))) is None:
         raise CommandError(f"ERR No samples available for event '{name}'")
     bars = (f"{at} {ms:6} ms {'#' * (GRAPH_COLUMNS * ms // spikes.max_ms)}\n" for at, ms in spikes.samples)
-    return f"{name} - all time high {spikes.max_ms} ms\n{''.join(bars)}".encode()
+    return VerbatimString(f"{name} - all time high {spikes.max_ms} ms\n{''.join(bars)}".encode())
 
 
 async def doctor(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -91,7 +91,7 @@ async def doctor(session: Session, arguments: Sequence[bytes]) -> Reply:
         f"{name}: {len(spikes.samples)} spikes, of up to {spikes.max_ms} ms. {ADVICE[name]}\n"
         for name, spikes in _events(session).items()
     ]
-    return ("".join(lines) or "This node has recorded no latency spike.\n").encode()
+    return VerbatimString(("".join(lines) or "This node has recorded no latency spike.\n").encode())
 
 
 async def histogram(session: Session, arguments: Sequence[bytes]) -> Reply:

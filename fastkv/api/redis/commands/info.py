@@ -12,7 +12,7 @@ from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.replication import replication_info, sentinel_info
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
-from fastkv.api.redis.replies import Reply
+from fastkv.api.redis.replies import Reply, VerbatimString
 from fastkv.api.redis.session import Session
 from fastkv.service.maintenance import describe_quotas
 from fastkv.service.request_metrics import REDIS_ROWS
@@ -261,7 +261,7 @@ async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
     if "Sentinel" in shown and not session.info.on_sentinel_port:
         shown.remove("Sentinel")
-    return "\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode()
+    return VerbatimString("\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode())
 
 
 def _section(name: str, fields: Fields) -> str:

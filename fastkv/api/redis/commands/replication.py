@@ -70,15 +70,18 @@ def replication_info(session: Session) -> dict[str, object]:
             "master_port": master.port,
             "master_link_status": "up" if is_up else "down",
             "master_sync_in_progress": 0,
+            "slave_read_repl_offset": offset,
             "slave_repl_offset": offset,
+            "slave_priority": 100,      # Redis' default: any replica can become the master
             "slave_read_only": 0,
+            "replica_announced": 1,
         }
         if is_up and not session.info.on_cluster_port:
             fields["write_role"] = "master"     # GLIDE and load balancers search the reply for `role:master`
     fields["connected_slaves"] = len(replicas)
     for number, ((host, port), at) in enumerate(replicas):
         fields[f"slave{number}"] = f"ip={host},port={port},state=online,offset={at},lag=0"
-    return fields | {"master_repl_offset": offset}
+    return fields | {"master_failover_state": "no-failover", "master_repl_offset": offset}
 
 
 def sentinel_info(session: Session) -> dict[str, object]:

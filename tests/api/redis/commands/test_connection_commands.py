@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from fastkv.version import REDIS_VERSION
@@ -47,6 +49,15 @@ def redis(tmp_path_factory):
 def test_replies_match_redis(conn: Client, redis: RealRedis) -> None:
     commands = [*SAME, *(f"command getkeys {command}" for command in MOVABLE_KEYS)]
     assert [(each, conn.raw(each)) for each in commands] == [(each, redis(*each.encode().split())) for each in commands]
+
+
+@installed
+@pytest.mark.parametrize("command", ["info", "info nosuch", "client info", "client list", "latency doctor"])
+def test_text_is_a_verbatim_string_in_resp3(conn: Client, redis: RealRedis, command: str) -> None:
+    conn("hello 3")
+    redis(b"hello", b"3", connection=1)
+    for reply in conn.raw(command), redis(*command.encode().split(), connection=1):
+        assert re.match(rb"=\d+\r\ntxt:", reply)
 
 
 def test_config_resetstat_resets_the_counters(served, conn):
@@ -109,7 +120,8 @@ def test_info_has_what_clients_look_for(served, conn):
     assert fields["db0"] == "keys=1,expires=0,avg_ttl=0"
     assert int(fields["used_memory"]) > 1 << 20
     assert fields["tcp_port"] == str(served.port)
-    shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_repl_offset:%d\r\n" % conn("role")[1]
+    shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_failover_state:no-failover\r\n"
+    shown += b"master_repl_offset:%d\r\n" % conn("role")[1]
     shown += b"\r\n# Cluster\r\ncluster_enabled:0\r\n"
     assert conn("info CLUSTER replication") == shown
 
