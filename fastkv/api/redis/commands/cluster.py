@@ -16,7 +16,7 @@ from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.discovery import cluster_id
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.other_shards import describe_others
-from fastkv.api.redis.replies import OK, CommandError, Reply, printable
+from fastkv.api.redis.replies import OK, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session, SessionHandler
 from fastkv.api.redis.shard import Shard, ShardNode, describe_shard
@@ -120,15 +120,19 @@ def _format_node(session: Session, shard: Shard, node: ShardNode) -> str:
     primary = _require_primary(shard)
     is_own = node.id == _own_id(session)
     flags = "myself," * is_own + ("master" if node == primary else "slave")
-    if not node.is_online:      # without `noaddr`, Lettuce holds the commands for this node until they time out
-        flags += ",fail" if is_own else ",fail,noaddr"
+    if not node.is_online:
+        flags += ",fail"
+        if not is_own and node != primary:
+            flags += ",noaddr"      # or Lettuce holds the commands for a former primary until they time out
+    elif shard.is_suspected:
+        flags += ",fail?"
     fields = [
         node.id,
         f"{node.address.host}:{node.address.port}@{node.peer_port}",
         flags,
         "-" if node == primary else primary.id,
         f"0 0 {shard.epoch}",
-        "connected" if node.is_online else "disconnected",
+        "connected" if node.is_online and not shard.is_suspected else "disconnected",
     ]
     return " ".join(fields + format_slots(shard.slots).replace(",", " ").split() if node == primary else fields)
 
@@ -136,7 +140,7 @@ def _format_node(session: Session, shard: Shard, node: ShardNode) -> str:
 async def list_nodes(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLUSTER NODES: describe each node in one line."""
     nodes = [(shard, node) for shard in _all_shards(session) for node in (_require_primary(shard), *shard.replicas)]
-    return "".join(f"{_format_node(session, shard, node)}\n" for shard, node in nodes).encode()
+    return VerbatimString("".join(f"{_format_node(session, shard, node)}\n" for shard, node in nodes).encode())
 
 
 async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -168,24 +172,27 @@ async def links(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLUSTER INFO: report whether the cluster can serve, as far as this node knows."""
-    known = _all_shards(session)
-    served = sum(shard.slots.bit_count() for shard in known if shard.primary)
+    """CLUSTER INFO: report whether this node can serve, and how many slots have failed as far as it knows."""
+    own = describe_shard(session.clients)
+    known = [own, *describe_others(session.service)]
+    assigned = sum(shard.slots.bit_count() for shard in known)
+    failed = sum(shard.slots.bit_count() for shard in known if shard.primary is None or not shard.primary.is_online)
+    suspected = sum(shard.slots.bit_count() for shard in known if shard.is_suspected)
     fields = {
-        "state": "ok" if served else "fail",
-        "slots_assigned": SLOT_COUNT,
-        "slots_ok": served,
-        "slots_pfail": 0,
-        "slots_fail": SLOT_COUNT - served,
+        "state": "ok" if own.primary and assigned else "fail",      # ioredis does not connect while it reads `fail`
+        "slots_assigned": assigned,
+        "slots_ok": assigned - suspected - failed,
+        "slots_pfail": suspected,
+        "slots_fail": failed,
         "known_nodes": sum(len(shard.nodes) for shard in known),
         "size": sum(shard.slots > 0 for shard in known),
         "current_epoch": max(shard.epoch for shard in known),
-        "my_epoch": describe_shard(session.clients).epoch,
+        "my_epoch": own.epoch,
         "stats_messages_sent": 0,       # there is no cluster bus
         "stats_messages_received": 0,
     }
     lines = "".join(f"cluster_{name}:{value}\r\n" for name, value in fields.items())
-    return f"{lines}total_cluster_links_buffer_limit_exceeded:0\r\n".encode()
+    return VerbatimString(f"{lines}total_cluster_links_buffer_limit_exceeded:0\r\n".encode())
 
 
 async def my_id(session: Session, arguments: Sequence[bytes]) -> Reply:
