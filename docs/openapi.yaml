@@ -46,6 +46,7 @@ paths:
       summary: Read a value
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - $ref: "#/components/parameters/Consistency"
         - $ref: "#/components/parameters/PastRevision"
         - name: after
@@ -95,6 +96,7 @@ paths:
       summary: Store a value
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Prev"
@@ -137,6 +139,7 @@ paths:
       summary: Delete a key
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Prev"
@@ -172,6 +175,7 @@ paths:
       summary: Increment an integer stored as decimal text, or append to a value. Requires either incr or append
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - name: incr
@@ -226,6 +230,7 @@ paths:
       summary: Scan keys, with pagination or as an NDJSON stream
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
         - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
@@ -271,6 +276,7 @@ paths:
       summary: Delete all keys with a prefix
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - {name: prefix, in: query, required: true, description: Must not be empty, schema: {type: string, minLength: 1}}
         - $ref: "#/components/parameters/IdempotencyKey"
       responses:
@@ -304,6 +310,7 @@ paths:
       summary: List the consumer groups of a Redis stream
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 10}}
       responses:
         "200":
@@ -373,6 +380,7 @@ paths:
       summary: Add, replace or remove one element of a Redis collection
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
       requestBody:
         required: true
         content:
@@ -418,6 +426,7 @@ paths:
       summary: List the elements of a Redis collection, with pagination
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - name: limit
           in: query
           description: The maximum number of elements; approximate for a hash or a set
@@ -581,6 +590,7 @@ paths:
       summary: Watch for changes
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - {name: prefix, in: query, description: Watch keys with this prefix, schema: {type: string}}
         - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 4096}}
         - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
@@ -616,6 +626,7 @@ paths:
       summary: Execute a transaction atomically
       parameters:
         - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Redirect"
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
         required: true
@@ -1219,6 +1230,11 @@ components:
       in: query
       description: The database; must be below limits.databases (16 by default)
       schema: {type: integer, minimum: 0, maximum: 254, default: 0}
+    Redirect:
+      name: X-Fastkv-Redirect
+      in: header
+      description: Respond with 307 if the key belongs to another shard, instead of forwarding the request
+      schema: {type: boolean, default: false}
     MemberId:
       name: id
       in: path

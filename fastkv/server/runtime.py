@@ -218,19 +218,20 @@ class Runtime:
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
         self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
+        self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self.binary = BinaryServer(
             config,
             self.node,
             self.service,
             backups,
             self.redis,
+            self.http,
             directory=directory,
             on_peer=self.links.nudge,
             on_fatal=self._abort,
             tracing=self._tracing,
             encryption=encryption,
         )
-        self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self.etcd: EtcdServer | None = None
         if config.server.etcd_port:
             from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start

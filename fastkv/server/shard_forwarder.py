@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import Opcode, Status
 from fastkv.client.addresses import Address
 from fastkv.client.cluster import Cluster
-from fastkv.client.retry import RetryState
+from fastkv.client.connection import Connection, Reply
+from fastkv.client.retry import RETRYABLE_STATUSES, RetryState
 from fastkv.client.settings import Settings
 from fastkv.client.tls import ClientTls
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.config import OFF, NodeConfig
-from fastkv.errors import Overloaded, Unauthenticated, Unavailable
+from fastkv.errors import Overloaded, Unauthenticated, Unavailable, WatchEnded, error_for
 from fastkv.net.certificates import PEER_SERVER_NAME, is_any_node
 from fastkv.net.tls import NodeTls
 from fastkv.service.cross_shard.access import Frame
@@ -22,11 +25,14 @@ from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.principal import Caller
 from fastkv.service.shards.remote import TIMEOUT_S
 from fastkv.shard_map import Shard
+from fastkv.wire.http import encode_cancel
+from fastkv.wire.shards import Ask
 
 MAX_ROUTES = 256
 """The pairs of an identity and a shard that have a connection."""
 IDLE_S = 30.0
 VOUCHING_HINT = "with a certificate or a login, all shards need release 0.6 and a common CA for their nodes"
+_INTERRUPTIONS = (RETRYABLE_STATUSES - {Status.OVERLOADED}) | {Status.WATCH_ENDED}
 
 
 class _PeerTls(ClientTls):
@@ -59,6 +65,37 @@ class _Route:
     """Whether the shard may have revoked the connection's user, which only a new connection could undo."""
     requests: int = 0
     idle_timer: asyncio.TimerHandle | None = None
+    probe: asyncio.Task[Reply] | None = None
+
+    async def find_working_node(self) -> None:
+        """Send a read, which switches nodes until one has a leader. Thousands of watches may share it."""
+        if self.probe is None or self.probe.done():
+            read = self.cluster.request(Opcode.SHARD, bytes([Ask.CURRENT_DESCRIPTION]), writes=False)
+            self.probe = asyncio.create_task(read)
+            self.probe.add_done_callback(lambda done: done.cancelled() or done.exception())     # all waiters may leave
+        await asyncio.shield(self.probe)
+
+
+async def _subscribe(connection: Connection, body: bytes, on_part: Callable[[bytes], bool]) -> Reply | Exception | None:
+    """Pass the responses of a WATCH to `on_part`. Return the response or the loss that ended it first, if any."""
+    ended: asyncio.Future[Reply | Exception | None] = asyncio.get_running_loop().create_future()
+
+    def on_reply(reply: Reply | Exception) -> None:
+        if ended.done():
+            return
+        try:
+            if isinstance(reply, Exception) or reply.status != Status.OK:
+                ended.set_result(reply)
+            elif not on_part(reply.body) and not ended.done():
+                ended.set_result(None)
+        except Exception as error:      # it must not reach the connection, which other requests share
+            ended.set_exception(error)
+
+    request_id = connection.subscribe(Opcode.WATCH, body, on_reply)
+    try:
+        return await ended
+    finally:
+        connection.unsubscribe(request_id, Opcode.WATCH, encode_cancel(request_id))
 
 
 class ShardForwarder:
@@ -74,6 +111,29 @@ class ShardForwarder:
 
     async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
         """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
+        retry = RetryState(writes=frame.writes, idempotent=frame.is_idempotent)
+        async with self._using(identity, shard) as route:
+            deadline = route.cluster.deadline(None)
+            reply = await route.cluster.request_with_retries(deadline, frame.opcode, frame.body, retry, db=frame.db)
+            route.was_denied |= reply.status == Status.PERMISSION_DENIED
+        return reply.status, reply.flags, reply.body
+
+    async def follow(self, identity: Identity, shard: Shard, body: bytes, on_part: Callable[[bytes], bool]) -> None:
+        """See `Forwarder`."""
+        async with self._using(identity, shard) as route:
+            await route.cluster.connect()
+            end = await _subscribe(await route.cluster.connected(), body, on_part)
+            if end is None:
+                return
+            if isinstance(end, Reply) and end.status not in _INTERRUPTIONS:
+                route.was_denied |= end.status == Status.PERMISSION_DENIED
+                raise error_for(end.status, end.body.decode(errors="replace"))
+            await route.find_working_node()
+            raise WatchEnded("the request was interrupted; retry")
+
+    @asynccontextmanager
+    async def _using(self, identity: Identity, shard: Shard) -> AsyncIterator[_Route]:
+        """Keep the route of an identity to a shard open."""
         key = shard.name, identity.caller if identity.is_user else None, identity.forwarded_credentials
         tls = None if key in self._routes else await self._tls_for(identity, shard)
         if self._is_closed:
@@ -83,11 +143,8 @@ class ShardForwarder:
         route.requests += 1
         if route.idle_timer is not None:
             route.idle_timer.cancel()
-        retry = RetryState(writes=frame.writes, idempotent=frame.is_idempotent)
         try:
-            deadline = route.cluster.deadline(None)
-            reply = await route.cluster.request_with_retries(deadline, frame.opcode, frame.body, retry, db=frame.db)
-            route.was_denied |= reply.status == Status.PERMISSION_DENIED
+            yield route
         except ClientClosed:
             raise Unavailable("this node is shutting down") from None
         except Unauthenticated as error:
@@ -97,7 +154,6 @@ class ShardForwarder:
             if not route.requests and not self._is_closed:
                 idle_s = 0 if route.was_denied else IDLE_S
                 route.idle_timer = asyncio.get_running_loop().call_later(idle_s, self._drop, key)
-        return reply.status, reply.flags, reply.body
 
     async def _tls_for(self, identity: Identity, shard: Shard) -> ClientTls | None:
         encryption, files = self._encryption, self._config.tls

@@ -44,7 +44,7 @@ HTTP_ROUTES = {
     "element_edit": "POST /elements/{key}",
     "groups": "GET /groups/{key}",
 }
-"""The routes that a shard redirects, by their label in the metrics."""
+"""The routes that a shard forwards, by their label in the metrics."""
 REDIS_COMMANDS = {
     **dict.fromkeys(("scan", "keys", "dbsize", "randomkey", "flushdb", "flushall", "sync"), Finding.REDIS_KEYSPACE),
     **dict.fromkeys(("script", "function"), Finding.REDIS_CODE),

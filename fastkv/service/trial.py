@@ -32,7 +32,7 @@ class Finding(Enum):
     REDIS_SCRIPT = True, "scripts that use keys of several slots", "refused, unless those slots stay on one shard"
     PINNED_CLIENT = True, "connections with follow_leader=False", "they get MOVED for the keys of other shards"
     UNKNOWN_CLIENT = False, "connections of older or other binary clients", "they must follow MOVED, as 0.5 does"
-    HTTP_KEY = False, "HTTP requests on keys", "they must follow status 307, and send their credentials again"
+    HTTP_KEY = False, "HTTP requests on keys", "a node forwards them to the key's shard, which takes longer"
     HTTP_SCAN = False, "HTTP scans", "they list one shard's keys; add all_shards=true"
     HTTP_TREE = False, "HTTP listings of the key tree", "they list one shard's keys"
     SCAN = False, "scans by binary clients", "Python merges the shards, but without a common view or revision"

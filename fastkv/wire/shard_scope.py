@@ -14,7 +14,7 @@ class Scope(enum.Flag):
     """What a request covers. If that depends on its arguments, it has several scopes, and marks its own response."""
 
     KEY = enum.auto()
-    """It is executed by the shard of its keys. Another shard redirects it."""
+    """It is executed by the shard of its keys. Another shard redirects it or, over HTTP, forwards it."""
     ALL = enum.auto()
     """It covers all shards, whichever receives it."""
     ONE = enum.auto()

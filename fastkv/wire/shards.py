@@ -34,6 +34,8 @@ class Ask(IntEnum):
     ENTRIES = 4
     PUBLISH = 5
     NODE = 6
+    HTTP = 7
+    """See `wire.http`."""
 
 
 @dataclass(frozen=True)

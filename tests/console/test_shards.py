@@ -1,18 +1,17 @@
-"""The console lists the shards, and links to their consoles."""
+"""The console lists the shards, links to their consoles, and edits their keys."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.console.actions import opened
-from tests.framework.cluster import eventually
 from tests.shards.deployment import Deployment
 
 pytestmark = pytest.mark.e2e
 
 
 def test_the_table_of_shards(page, tmp_path):
-    with Deployment(tmp_path) as deployment:
+    with Deployment(tmp_path, settings={"console": {"writes": True}}) as deployment:
         (first,), (second,) = deployment.start(a=1, b=1)
         page.go(f"{first.http_url}/console#cluster")
         page.until_text("#shards", "8192")
@@ -21,10 +20,14 @@ def test_the_table_of_shards(page, tmp_path):
         first.put("{b}here", "v"), second.put("{a}there", "on the second")
         opened(page, first, "keys?key={a}there")
         page.until_text("#listing-note", "1 key on shard a")
-        page.until_text("#value", "The key belongs to shard b.")
-        page.click("#value a")
-        eventually(lambda: page.events("Page.frameNavigated")[-1]["frame"]["url"].startswith(second.http_url))
         page.until_text("#value", "on the second")
+        second.put("{a}there", "changed there")
+        page.until_text("#value", "changed there")
+        page.click("[data-role=edit]")
+        page.fill("#edited", "edited here")
+        page.click("#value [type=submit]")
+        page.until_text("#value pre", "edited here")
+        assert second.get("{a}there")[1]["value"] == "edited here"
         opened(page, first, "cluster")
         second.kill()
         page.until_text("#shards", "unreachable")

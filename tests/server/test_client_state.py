@@ -175,9 +175,9 @@ FIELDS = {
     "masters run_id script_messages service sessions started_at stats stats_at_reset",
     RedisServer: "_clients _config _encryption _listeners _next_changes _node _service _tasks connections "
     "block failover limit on_disconnect pops receive_budget requests stats",
-    BinaryServer: "_backups _config _directory _disk _disks _encryption _hello_timers _identities _limit _node "
-    "_on_peer _range_deletions _redis _restored _server _service _watches connections peer_bytes peer_frame "
-    "receive_budget trial_requests",
+    BinaryServer: "_backups _config _directory _disk _disks _encryption _hello_timers _http_requests _identities "
+    "_limit _node _on_peer _range_deletions _redis _restored _server _service _watches connections peer_bytes "
+    "peer_frame receive_budget trial_requests",
     HttpProtocol: "_output _parser _queue _reservation _reserved _transport caller network probes_only server since",
     WatchStream: "_context _detached _history _loop _progress_revision _progress_timer _registry _requests _service "
     "_shared _watches call encode limit_bytes memory_bytes",

@@ -86,14 +86,14 @@ def test_the_command_line_routes_and_merges(shards):
 @pytest.mark.needs("curl")
 def test_curl_follows_the_redirects(shards):
     def curl(path, *options):
-        access = ["--cacert", shards.ca, "-u", f"admin:{PASSWORD}", "--location-trusted"]
+        access = ["--cacert", shards.ca, "-u", f"admin:{PASSWORD}", "--location-trusted", "-HX-Fastkv-Redirect: true"]
         return json.loads(subprocess.check_output(["curl", "-sg", *access, *options, shards.seed.http_url + path]))
 
     path, once = "/kv/%7Ba%7D%0D%0A%C3%BC%3F?db=1", ["-X", "PUT", "-d", "value", "-H", "Idempotency-Key: 1"]
     assert curl(path, *once)["revision"] == curl(path, *once)["revision"]
     assert curl(path).items() >= {"key": "{a}\r\nü?", "value": "value", "version": 1}.items()
     assert len(curl("/kv?prefix={a}&db=1")["items"]) == 1
-    assert shards.seed.request("GET", path)[0] == 307
+    assert shards.seed.request("GET", path, None, {"X-Fastkv-Redirect": "true"})[0] == 307
 
 
 def test_users_are_the_same_on_all_shards(shards):

@@ -11,6 +11,7 @@ import pytest
 from fastkv.cli.shard import init
 from tests.framework.cluster import eventually
 from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, release, states
+from tests.shards.http_clients import REDIRECT
 
 pytestmark = pytest.mark.e2e
 
@@ -48,7 +49,8 @@ def test_a_restored_shard_takes_only_the_slots_of_a_shard_that_is_declared_destr
     for cluster in a, d:        # the operator was wrong
         node = cluster.start()
         eventually(lambda node=node: "this shard was replaced" in node.problems())
-        assert (node.put(MIDDLE, "lost")[0] in (307, 503), node.metric("shard_conflicts")) == (True, 1)
+        status = node.request("PUT", f"/kv/{MIDDLE}", b"lost", REDIRECT)[0]
+        assert (status in (307, 503), node.metric("shard_conflicts")) == (True, 1)
     a.close()
     assert "--prefer" in deployment.refusal(*init, d.endpoints)
     row = deployment.status(d, b)["d"]
@@ -155,7 +157,7 @@ def test_a_standby_that_returns_after_a_forced_cancellation_stops_serving(tmp_pa
         source.password_file.touch()
         node = standby.start()
         eventually(lambda: "this shard was replaced" in node.problems())
-        assert node.put(HIGH, "2")[0] == 307
+        assert node.request("PUT", f"/kv/{HIGH}", b"2", REDIRECT)[0] == 307
 
 
 @pytest.mark.long

@@ -43,6 +43,7 @@ from tests.framework.clients import TIMEOUT_S, binary_client, cli_environment, r
 from tests.framework.cluster import eventually
 from tests.shards import declarations
 from tests.shards.deployment import HIGH, LOW, Deployment, cluster_port
+from tests.shards.http_clients import REDIRECT
 
 pytestmark = pytest.mark.xdist_group("scopes")
 e2e = pytest.mark.e2e
@@ -92,12 +93,13 @@ class Shards:
         assert result.exit_code == 0, (result.output, result.exception)
         return result.stdout
 
-    def http(self, node, request: str, body: object = None) -> Reply:
+    def http(self, node, request: str, body: object = None, **headers: str) -> Reply:
         """Send a request, without following a redirect or reading a stream."""
         method, target = request.split()
         with closing(http.client.HTTPSConnection(HOST, node.http_port, context=node.tls, timeout=TIMEOUT_S)) as link:
             content = None if body is None else json.dumps(body)
-            link.request(method, quote(target, "/?&="), content, {**node.headers, "Content-Type": "application/json"})
+            headers |= {**node.headers, "Content-Type": "application/json"}
+            link.request(method, quote(target, "/?&="), content, headers)
             with link.getresponse() as response:
                 is_json = response.headers.get_content_type() == "application/json"
                 return Reply(response.status, response.headers, json.load(response) if is_json else None)
@@ -408,15 +410,16 @@ ROUTES_ON_ALL: dict[str, Any] = {}
 
 
 @e2e
+@pytest.mark.parametrize("entry", "ab")
 @pytest.mark.parametrize("name", ROUTES_BY_KEY)
-def test_a_route_is_routed_by_key(two, name):
+def test_a_route_is_routed_by_key(two, name, entry):
     target, body, value = ROUTES_BY_KEY[name]
     request = f"{name.split()[0]} {target}"
-    moved = two.http(two.a, request, body)
+    moved = two.http(two.a, request, body, **REDIRECT)
     assert moved.status == 307, moved.body
     assert moved.headers["Location"].startswith(two.b.http_url)
     assert two.values() == ["1", "1"]
-    served = two.http(two.b, request, body)
+    served = two.http(getattr(two, entry), request, body)
     assert served.status == 200, served.body
     assert "shard" not in (served.body or {})
     assert "X-Fastkv-Shard" not in served.headers

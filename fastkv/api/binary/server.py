@@ -21,10 +21,12 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
+from fastkv.api.binary.http_requests import HttpRequests, is_http
 from fastkv.api.binary.peer_frames import BatchTracing, PeerFrames
 from fastkv.api.binary.range_deletions import RangeDeletions
 from fastkv.api.binary.trial_requests import TrialRequests
 from fastkv.api.binary.watches import BinaryWatches
+from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.certificates import common_name, is_any_node
@@ -69,7 +71,8 @@ def _tls_required_error(received: bytes) -> bytes:
 
 
 class BinaryServer:
-    """Accepts clients and peers on one port, and passes Redis connections to `redis`.
+    """Accepts clients and peers on one port, and passes Redis connections to `redis`, and forwarded HTTP requests to
+    `http`.
 
     `on_peer` is called when a peer has connected to this node.
     """
@@ -81,6 +84,7 @@ class BinaryServer:
         service: NodeService,
         backups: BackupServer,
         redis: RedisServer,
+        http: HttpServer,
         *,
         directory: DataDirectory,
         on_peer: Callable[[str], None],
@@ -104,6 +108,7 @@ class BinaryServer:
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service.encoded, node.ingress.request_wake)
         self._range_deletions = RangeDeletions(service)
+        self._http_requests = HttpRequests(http, node.ingress.request_wake)
         self.trial_requests = TrialRequests(service.trial)
         self._identities: dict[BinaryConnection, Identity] = {}
         """Of the clients for which this node acts on other shards too; see `range_deletions`."""
@@ -144,6 +149,7 @@ class BinaryServer:
         """Stop listening, notify clients that their unanswered requests were not done, and close every connection."""
         self.stop_accepting()
         self._range_deletions.close()
+        self._http_requests.close()
         for connection in list(self.connections):
             connection.send_goodbye()
         if self._server is not None:
@@ -155,10 +161,11 @@ class BinaryServer:
         return len({connection.peer_id for connection in matching}) if role == Role.PEER else len(matching)
 
     def memory_of(self, connection: BinaryConnection) -> int:
-        """Return the memory of a client's buffers, watches and credentials, in bytes."""
+        """Return the memory of a client's buffers, open requests and credentials, in bytes."""
         identity = self._identities.get(connection)
         credentials_bytes = 0 if identity is None else len(identity.credentials)
-        return connection.memory_bytes + self._watches.memory_of(connection) + credentials_bytes
+        requests_bytes = self._watches.memory_of(connection) + self._http_requests.memory_of(connection)
+        return connection.memory_bytes + requests_bytes + credentials_bytes
 
     def _create_connection(self) -> BinaryConnection:
         limits = self._config.limits
@@ -195,6 +202,7 @@ class BinaryServer:
         self.trial_requests.on_disconnect(connection)
         self._backups.on_disconnect(connection)
         self._watches.on_disconnect(connection)
+        self._http_requests.on_disconnect(connection)
         self._cancel_hello_timer(connection)
 
     def resp_detected(self, connection: BinaryConnection, received: bytes) -> None:
@@ -355,6 +363,9 @@ class BinaryServer:
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         """Handle a client request that bypasses the ingress, which has checked `db`."""
         received_us = self._node.outbox.stats.now_us
+        if is_http(opcode, body):
+            self._http_requests.handle_request(connection, opcode, request_id, body)
+            return
         self.trial_requests.on_request(connection, opcode, body)
         if opcode in REQUIRED_PERMISSIONS and not connection.caller.has_permission(REQUIRED_PERMISSIONS[opcode]):
             text = admin_denied(connection.caller, REQUIRED_PERMISSIONS[opcode])

@@ -9,7 +9,8 @@ A request passes through these modules:
 * `kv`, `long_poll`, `scan` and `delete_range` handle `/kv`; `txn`, `leases`, `watch`, `tree` and `console` handle
   their routes; `members` handles membership, leadership and access changes; `cluster` handles the rest;
 * `params` parses keys, query parameters and conditions, `body_parser` bodies, and `txn_json` transactions;
-* `redirect` sends a client to another shard, and `cross_shard` executes its request there;
+* `ownership` recognises a request for another shard, `forwarding` sends it there, and `redirect` sends the client;
+  `cross_shard` executes a request on all shards;
 * `records` converts a record to JSON, and `responses` builds headers, JSON bodies and errors.
 
 A request on a key needs no task or future. A handler passes a callback to the node (`fastkv.service.node_service`).

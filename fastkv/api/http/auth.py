@@ -21,6 +21,7 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
     certificate_name = request.caller.name
 
     def on_result(caller: Caller | None, reason: str) -> None:
+        request.is_barrier = False
         try:
             if caller is None:
                 if reason in RETRYABLE_FAILURES:
@@ -39,4 +40,5 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
     if context.service.config.tls.verify_clients and not certificate_name:
         raise HttpError(401, "UNAUTHENTICATED", "client certificate required")
     credentials = request.headers.get(b"authorization", b"").decode("latin-1")
+    request.is_barrier = True       # its shard is unknown until the password is checked
     context.service.authenticate(credentials, certificate_name, on_result, is_local=request.connection.is_local)

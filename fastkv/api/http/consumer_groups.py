@@ -7,6 +7,7 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv.api.http.element_edits import script_error
 from fastkv.api.http.elements import json_fields
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, read_error
@@ -44,6 +45,7 @@ def list_groups(context: Context, request: Request) -> None:
             body = {"count": count, "groups": [_describe(*group) for group in groups]}
             request.respond_json(200, body, headers=NO_STORE)
 
+    require_slot(context, key)
     context.service.commands.read(request.caller, command, request.callback(done))
 
 

@@ -13,6 +13,7 @@ from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.cross_shard import identity_of, note_range, spawn
 from fastkv.api.http.kv import write_error
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_exception
@@ -37,6 +38,7 @@ def delete_prefix(context: Context, request: Request) -> None:
             invalid(f"{name.decode()} applies to a single key and is not supported with 'prefix'")
     once = idempotency_key(request.headers)
     keys = DeleteRange(prefix, prefix_end(prefix), db)
+    require_slot(context, keys.start, keys.end)
     note_range(context, request, Finding.DELETION, keys.start, keys.end)
     if service.protocol_version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:

@@ -12,6 +12,7 @@ from fastkv._core.codes import Status
 from fastkv.api.http.body_parser import parse_json_object
 from fastkv.api.http.elements import PREFIX, command_error
 from fastkv.api.http.kv import key_not_found
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
@@ -86,6 +87,7 @@ def edit(context: Context, request: Request) -> None:
         else:
             request.respond_json(200, {"removed": "remove" in body, "added": "add" in body})
 
+    require_slot(context, key)
     context.service.commands.write(request.caller, CommandRequest([words], db), request.callback(done))
 
 

@@ -17,6 +17,7 @@ from fastkv._core.redis.collection import hashed
 from fastkv._core.redis.requests import decode_list
 from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.kv import key_not_found
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, excerpt, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
@@ -56,6 +57,7 @@ def list_elements(context: Context, request: Request) -> None:
         types, reverse = (key_type.decode(),), bool(direction)
     elif start or reverse:
         types = tuple(name for name, form in _STARTS.items() if not start or form.fullmatch(start))
+    require_slot(context, key)
     _PageRead(
         context,
         key,

@@ -9,6 +9,7 @@ from fastkv._core.codes import Status
 from fastkv._core.limits import Limit, refusal
 from fastkv.api.http.body_parser import value_from_body
 from fastkv.api.http.long_poll import wait_for_change
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import (
     Params,
     etag_matches,
@@ -49,6 +50,7 @@ def put(context: Context, request: Request) -> None:
     params = Params(request.query, PUT_PARAMS)
     if_revision, expiry = write_condition(params, request.headers), expiry_param(params) if request.query else None
     once = idempotency_key(request.headers)
+    _require_key(context, request)
     request.value = value_from_body(request)
     data = request.value.encode() if isinstance(request.value, str) else request.value
     if len(data) > context.limits.value_bytes:
@@ -59,6 +61,11 @@ def put(context: Context, request: Request) -> None:
     write = Put(request.key, data, expiry, params.boolean("prev"), params.db(context.limits.databases))
     done = request.callback(_put_with_prev_done if write.with_prev else _put_done)
     context.service.kv.write(request.caller, write, done, if_revision=if_revision, once=once)
+
+
+def _require_key(context: Context, request: Request) -> None:
+    if context.service.shards.topology.others:      # the cheapest test for a cluster without shards
+        require_slot(context, request.key)
 
 
 def _put_with_prev_done(request: Request, result: WriteResult | Failure) -> None:
@@ -127,6 +134,7 @@ def get(context: Context, request: Request) -> None:
     """Handle `GET /kv/{key}`: respond with JSON, or with the raw value if the client requests that."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     if not request.query:
+        _require_key(context, request)
         context.service.kv.get(request.caller, Get(request.key), request.callback(_get_done))
         return
     params = Params(request.query, READ_PARAMS)
@@ -136,6 +144,7 @@ def get(context: Context, request: Request) -> None:
     if params.has("wait"):
         invalid("'wait' requires 'after'")
     read = Get(request.key, params.consistency(), params.read_revision(), params.db(context.limits.databases))
+    _require_key(context, request)
     context.service.kv.get(request.caller, read, request.callback(_get_done))
 
 
@@ -214,6 +223,7 @@ def _submit(
     finish: Callable[[Request, WriteResult | Failure], None],
 ) -> None:
     if_revision, once = write_condition(params, request.headers), idempotency_key(request.headers)
+    _require_key(context, request)
     context.service.kv.write(request.caller, write, request.callback(finish), if_revision=if_revision, once=once)
 
 

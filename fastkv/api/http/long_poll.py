@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Callable
 
 from fastkv._core.codes import Status
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import read_error
@@ -32,7 +33,8 @@ def wait_for_change(context: Context, request: Request, params: Params, respond:
         invalid(f"'wait' must be at most {MAX_WAIT_S} seconds")
     db = params.db(context.limits.databases)
     request.op = "wait"
-    request.long_lived = poll = LongPoll(context, request, db, after, wait_s, respond)
+    require_slot(context, request.key)
+    request.long_lived = poll = LongPoll(context, request, db, after, max(0.0, wait_s - request.waited_s), respond)
     poll.start()
 
 

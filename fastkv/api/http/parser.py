@@ -56,6 +56,7 @@ _KNOWN_HEADERS: Final = frozenset(
         b"tracestate",
         b"transfer-encoding",
         b"upgrade",
+        b"x-fastkv-redirect",
     }
 )
 """The headers that this server uses. All others are discarded."""

@@ -20,6 +20,7 @@ from fastkv.api.http.responses import (
     RETRY_AFTER,
     HttpError,
     chunk,
+    finish_head,
     head,
     is_event_source,
     json_body,
@@ -42,6 +43,8 @@ SERIAL_OP = "etcd"
 """The operation of the etcd gateway's requests, which take several iterations to parse, and so run one at a time."""
 LONG_OPS = frozenset({"usage", "tree", "defrag"})
 """The operations that are slow by design, which the slow log leaves out."""
+FORWARD_OP = "forward"
+"""The operation label of a request that this node has forwarded. The other shard counts it under its own label."""
 
 T = TypeVar("T")
 
@@ -75,12 +78,12 @@ class ServerContext(Protocol):
     def cluster_ms(self) -> int:
         """The cluster time, which determines when keys expire."""
 
-    def redirect(self, request: Request, error: HttpError) -> None:
-        """Respond to a request that belongs to another shard."""
+    def reroute(self, request: Request, error: HttpError) -> None:
+        """Forward or redirect a request that belongs to another shard."""
 
 
 class LongLivedResponse(Protocol):
-    """A response that waits for events: a watch or a long poll."""
+    """A response that waits for events or for another shard: a watch, a long poll, or a forwarded request."""
 
     @property
     def memory_bytes(self) -> int:
@@ -140,12 +143,16 @@ class Request:
     __slots__ = (
         "body",
         "caller",
+        "code",
         "connection",
         "failure",
         "finished",
         "has_waited",
         "headers",
         "http_1_0",
+        "is_barrier",
+        "is_forwarded",
+        "is_relayed",
         "keep_alive",
         "key",
         "long_lived",
@@ -153,6 +160,7 @@ class Request:
         "op",
         "output",
         "path",
+        "position",
         "produce",
         "query",
         "rate_limiters",
@@ -160,6 +168,7 @@ class Request:
         "started",
         "streaming",
         "value",
+        "waited_s",
     )
 
     def __init__(self, connection: HttpConnection, parsed: RequestParsed) -> None:
@@ -193,6 +202,18 @@ class Request:
         self.streaming = False
         self.produce: Callable[[], None] | None = None
         """Produces the next part of a stream; called when the connection is ready for it."""
+        self.code = ""
+        """The result label in the metrics, once it is finished."""
+        self.position = b""
+        """Where its stream continues after the output so far. A handler that finds one at its start resumes there."""
+        self.is_barrier = False
+        """Whether it may reach its shard late, so that later writes must wait for it."""
+        self.is_relayed = False
+        """Whether this node has sent it to another shard."""
+        self.is_forwarded = False
+        """Whether another shard's node has sent it. An error is then left in `failure`, for that node to handle."""
+        self.waited_s = 0.0
+        """How long a forwarded long poll has waited on other nodes."""
 
     @property
     def is_safe(self) -> bool:
@@ -205,6 +226,8 @@ class Request:
             return True
         if self.finished:
             return False
+        if self.is_barrier and not self.is_safe:
+            return True
         if self.op == "txn":
             return len(self.body) > LARGE_TXN_BYTES
         return self.op == SERIAL_OP or self.op == "delete_prefix"       # a deletion in parts would remove later writes
@@ -303,10 +326,18 @@ class Request:
         self.respond(status, json_body(value), headers=headers, code=code)
 
     def fail(self, error: HttpError) -> None:
+        """Send an error response or, after MOVED, pass the request to another shard."""
+        if self.is_forwarded:
+            self.failure = error
+            self._end(b"", error.code)
+        elif error.code == "MOVED":
+            self.connection.server.reroute(self, error)
+        else:
+            self.respond_error(error)
+
+    def respond_error(self, error: HttpError) -> None:
         """Send an error response."""
-        if error.code == "MOVED":
-            self.connection.server.redirect(self, error)
-        elif self.op == "watch" and error.status in (429, 503) and is_event_source(self.headers):
+        if self.op == "watch" and error.status in (429, 503) and is_event_source(self.headers):
             # An EventSource reconnects after a stream ends, but never after an error status.
             body = b"%bevent: end\ndata: %b\n" % (RECONNECT, error.body())
             self.respond(200, body, content_type=EVENTS, headers=NO_STORE, code=error.code)
@@ -318,6 +349,10 @@ class Request:
         date = self.connection.server.date_line
         self._end(not_modified(revision, date=date, keep_alive=self.keep_alive, http_1_0=self.http_1_0), "NOT_MODIFIED")
 
+    def relay(self, lines: bytes, body: bytes, code: str) -> None:
+        """Send the response of another shard, as `split_response` has returned it."""
+        self._end(finish_head(lines, is_stream=False, http_1_0=self.http_1_0, keep_alive=self.keep_alive) + body, code)
+
     def _end(self, data: bytes, code: str) -> None:
         assert not self.finished, "a response was sent twice"
         self.output += data
@@ -327,12 +362,13 @@ class Request:
     def _complete(self, code: str) -> None:
         """Mark the request as finished, release its rate limits, record its metrics and end its span."""
         self.finished = True
-        self.long_lived = None      # it refers to this request
+        self.code = code
+        self.long_lived = self.produce = None       # they refer to this request
         for limiter in self.rate_limiters:
             limiter.release()
         server = self.connection.server
         seconds = time.perf_counter() - self.started
-        server.requests.observe(self.op, code, None if self.has_waited else seconds)
+        server.requests.observe(FORWARD_OP if self.is_relayed else self.op, code, None if self.has_waited else seconds)
         if not self.has_waited and self.op not in LONG_OPS and server.requests.is_slow(seconds):
             server.requests.slow.on_slow(self, int(1e6 * seconds))
         if server.tracing is not None:
@@ -347,9 +383,7 @@ class Request:
 
     def start_stream(self, content_type: bytes, headers: bytes = b"") -> None:
         """Start a response of unknown length. Follow with `send`, and finally `end_stream` or `abort_stream`."""
-        if self.http_1_0:
-            self.keep_alive = False  # only closing the connection can end the body
-        self.streaming = True
+        self._begin_stream()
         self.output = head(
             200,
             content_type,
@@ -359,6 +393,22 @@ class Request:
             http_1_0=self.http_1_0,
             keep_alive=self.keep_alive,
         )
+
+    def relay_stream(self, lines: bytes) -> None:
+        """Start a stream with the status line and the headers of another shard."""
+        self._begin_stream()
+        self.output = finish_head(lines, is_stream=True, http_1_0=self.http_1_0, keep_alive=self.keep_alive)
+
+    def _begin_stream(self) -> None:
+        if self.http_1_0:
+            self.keep_alive = False  # only closing the connection can end the body
+        self.streaming = True
+
+    def suspend(self) -> None:
+        """Stop a forwarded stream, which another request will continue from its position."""
+        if self.long_lived is not None:
+            self.long_lived.cancel()
+        self._complete("OK")
 
     def send(self, data: bytes, then: Callable[[], None] | None = None) -> None:
         """Send the next part of the stream. `then` is called when the connection is ready for more."""
@@ -372,6 +422,9 @@ class Request:
 
     def abort_stream(self, error: HttpError) -> None:
         """Send the error as the last line and omit the final chunk, so that the client sees a truncated body."""
+        if self.is_forwarded:
+            self.fail(error)
+            return
         self.keep_alive = False
         self._end(self._framed(error.body()), error.code)
 

@@ -36,6 +36,7 @@ LARGE_VALUE_BYTES: Final = 16 << 20
 _SIX_BYTES_IN_JSON: Final = bytes(range(32)).translate(None, b"\b\t\n\f\r")
 
 _STATUS_LINES: Final = {status.value: b"HTTP/1.1 %d %s\r\n" % (status, status.phrase.encode()) for status in HTTPStatus}
+_CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
 _CONNECTION: Final = {
     # Keyed by (HTTP/1.0, keep-alive). An HTTP/1.1 connection is kept alive by default and needs no header.
     (False, True): b"",
@@ -121,6 +122,16 @@ class HttpError(Exception):
         """Return the error encoded as JSON."""
         return json_body(self.to_dict())
 
+    def encode(self) -> bytes:
+        """Return the whole error, for the node that has forwarded the request."""
+        return orjson.dumps([self.status, self.code, self.message, self.fields, self.headers.decode()])
+
+    @staticmethod
+    def decode(data: bytes) -> HttpError:
+        """Decode the result of `encode`."""
+        status, code, message, fields, headers = orjson.loads(data)
+        return HttpError(status, code, message, fields=fields, headers=headers.encode())
+
 
 def head(
     status: int,
@@ -136,10 +147,11 @@ def head(
 
     If `length` is None, the body is chunked or, in HTTP/1.0, ends when the connection closes.
     """
+    framing = b""
     if length is not None:
         framing = b"Content-Length: %d\r\n" % length
-    else:
-        framing = b"" if http_1_0 else b"Transfer-Encoding: chunked\r\n"
+    elif not http_1_0:
+        framing = _CHUNKED
     return b"%bContent-Type: %b\r\n%b%b%b%b\r\n" % (
         _STATUS_LINES[status],
         content_type,
@@ -148,6 +160,18 @@ def head(
         headers,
         _CONNECTION[http_1_0, keep_alive],
     )
+
+
+def split_response(response: bytes) -> tuple[bytes, bytes]:
+    """Split a response that closes its connection into the lines before the Connection header, and the body."""
+    lines, _, body = response.partition(b"\r\n" + _CONNECTION[True, False] + b"\r\n")
+    return lines + b"\r\n", body
+
+
+def finish_head(lines: bytes, *, is_stream: bool, http_1_0: bool, keep_alive: bool) -> bytes:
+    """Complete the lines from `split_response` with the headers that depend on the client's connection."""
+    framing = _CHUNKED if is_stream and not http_1_0 else b""
+    return b"%b%b%b\r\n" % (lines, framing, _CONNECTION[http_1_0, keep_alive])
 
 
 def not_modified(revision: int, *, date: bytes, keep_alive: bool = True, http_1_0: bool = False) -> bytes:

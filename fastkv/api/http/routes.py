@@ -183,6 +183,21 @@ def handle(context: Context, request: Request) -> None:
         request.fail_internal()
 
 
+def handle_forwarded(context: Context, request: Request) -> None:
+    """Dispatch a forwarded request, as `handle` does."""
+    try:
+        route = _find(request.path)
+        method = None if route is None else route.methods.get(request.method)
+        if method is None or Scope.KEY not in method.scope:
+            raise HttpError(400, "INVALID_REQUEST", "only a request that is routed by key can be forwarded")
+        request.op = method.op
+        method.handler(context, request)
+    except HttpError as error:
+        request.fail(error)
+    except Exception:
+        request.fail_internal()
+
+
 def reject_cross_origin(headers: dict[bytes, bytes]) -> None:
     """Reject a cross-origin write from a browser (CSRF protection).
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from fastkv.api.http.cross_shard import identity_of, note_range, spawn
 from fastkv.api.http.kv import accepts
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.records import record_json
 from fastkv.api.http.redirect import coverage
@@ -41,6 +42,8 @@ The flag 8 is all_shards.
 """
 _CURSOR_VERSION = 1
 _REVERSE, _KEYS_ONLY, _WITH_DB, _ALL_SHARDS = 1, 2, 4, 8
+_POSITION = struct.Struct("<I")
+"""Header of a stream's position: the remaining items, or 0 for no limit. The node's cursor follows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +144,10 @@ def list_keys(context: Context, request: Request) -> None:
     limit, at_revision = params.integer("limit", 0, low=1, high=MAX_LIMIT), params.read_revision()
     if requested.all_shards and at_revision is not None:
         invalid("'revision' cannot be combined with 'all_shards', because each shard has its own revisions")
+    if not requested.all_shards:        # with a cursor too, which this shard would take for one of its own
+        require_slot(context, requested.start, requested.end)
+    if request.position:
+        limit, cursor = _decode_position(request.position)
     is_stream = accepts(request, NDJSON) and request.method == b"GET"
     if not cursor and not requested.all_shards:
         finding = Finding.HTTP_STREAM if is_stream else Finding.HTTP_SCAN
@@ -165,6 +172,13 @@ def list_keys(context: Context, request: Request) -> None:
     max_items = context.limits.scan_page_items
     scan_request = requested.request(cursor, min(limit or max_items, max_items), at_revision)
     _read_page(context, request, requested, scan_request, page_done)
+
+
+def _decode_position(position: bytes) -> tuple[int, bytes]:
+    """Return the number of items that a stream may still send, and the node's cursor."""
+    if len(position) < _POSITION.size:
+        invalid("invalid position of a forwarded stream")
+    return _POSITION.unpack_from(position)[0], position[_POSITION.size :]
 
 
 def _read_page(
@@ -245,6 +259,7 @@ class _Stream:
         self._cursor = page.cursor
         if self._remaining is not None:
             self._remaining -= len(items)
+        request.position = _POSITION.pack(self._remaining or 0) + self._cursor
         if not self._started:
             self._started = True
             request.start_stream(NDJSON)

@@ -8,12 +8,12 @@ from email.utils import formatdate
 
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import console
+from fastkv.api.http.forwarding import reroute
 from fastkv.api.http.parser import BodyBudget
 from fastkv.api.http.protocol import HttpProtocol, State
-from fastkv.api.http.redirect import redirect
 from fastkv.api.http.request import Context, Request, RequestTracer
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
-from fastkv.api.http.routes import PROBES, handle
+from fastkv.api.http.routes import PROBES, handle, handle_forwarded
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.config import Limits, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
@@ -122,9 +122,9 @@ class HttpServer:
 
     # -- called by connections -----------------------------------------------------------------------------------------
 
-    def redirect(self, request: Request, error: HttpError) -> None:
-        """Respond to a request that belongs to another shard."""
-        redirect(self._context.service, request, error)
+    def reroute(self, request: Request, error: HttpError) -> None:
+        """Forward or redirect a request that belongs to another shard."""
+        reroute(self._context, request, error)
 
     @property
     def cluster_ms(self) -> int:
@@ -152,6 +152,12 @@ class HttpServer:
             request.fail(HttpError(429, "OVERLOADED", text, headers=RETRY_AFTER))
         else:
             handle(self._context, request)
+
+    def handle_forwarded(self, request: Request) -> None:
+        """Dispatch a request from another shard's node. The binary protocol has authenticated and admitted it."""
+        if self.tracing is not None:
+            self.tracing.begin(request)
+        handle_forwarded(self._context, request)
 
     def _admit(self, request: Request) -> bool:
         """Return whether the connection limit allows a request. If not, close its connection after the responses."""

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from fastkv._core.codes import Status
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import LARGE_TXN_BYTES, Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.txn_json import parse_body, results, written_twice
 from fastkv.service.results import Failure, TxnResult
 from fastkv.service.slices import run_in_slices
-from fastkv.wire.requests import Incremental, complete
+from fastkv.wire.requests import DeleteRange, Incremental, Range, Txn, complete
 from fastkv.wire.transaction_json import Document
 
 
@@ -39,12 +42,27 @@ def _guarded(request: Request, work: Incremental[None]) -> Incremental[None]:
 
 def _submit(context: Context, request: Request, db: int) -> Incremental[None]:
     document = yield from parse_body(parse_json(request.body), context.limits.value_bytes)
+    if context.service.shards.topology.others and (keys := _first_keys(document)) is not None:
+        require_slot(context, *keys)
 
     def finish(request: Request, result: TxnResult | Failure) -> None:
         run_in_slices(_guarded(request, _respond(request, document, result)))
 
     done, once = request.callback(finish), idempotency_key(request.headers)
     yield from context.service.kv.transact_incrementally(request.caller, document.request(db), done, once)
+
+
+def _first_keys(document: Document) -> tuple[bytes, bytes | None] | None:
+    """Return the first key or range of a transaction. Its shard checks that the others are in the same slot."""
+    if document.compares:
+        return document.compares[0].key, document.compares[0].end
+    for operation in chain(document.then, document.otherwise):
+        step = operation.step
+        if isinstance(step, Range | DeleteRange):
+            return step.start, step.end
+        if not isinstance(step, Txn):
+            return step.key, None
+    return None
 
 
 def _respond(request: Request, document: Document, result: TxnResult | Failure) -> Incremental[None]:

@@ -17,6 +17,7 @@ from fastkv._core.codes import Status
 from fastkv._core.state.changes.history import Cause
 from fastkv.api.http.cross_shard import note_range
 from fastkv.api.http.kv import accepts
+from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import MAX_REVISION, Params, excerpt, invalid
 from fastkv.api.http.records import record_json
 from fastkv.api.http.request import Context, Request, ServerContext
@@ -58,23 +59,27 @@ def watch(context: Context, request: Request) -> None:
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
     after, db = _start_revision(params, request), params.db(context.limits.databases)
     wanted = Watch(key or start, None if key else end, after, with_prev, db=db)
-    formats: Sequence[EventFormat]
-    if is_event_source(request.headers):
-        formats = EVENT_SOURCE_FORMATS
-    else:
-        formats = NDJSON_FORMATS if accepts(request, NDJSON) else SSE_FORMATS
-    event_format = formats[params.boolean("keys_only")]
+    event_format = _formats_for(request)[params.boolean("keys_only")]
     if request.method == b"HEAD":
         request.respond(200, b"", content_type=event_format.content_type)
         return
+    require_slot(context, wanted.start, wanted.end)
     note_range(context, request, Finding.WATCH, wanted.start, wanted.end)
     request.long_lived = stream = WatchStream(request, event_format, with_prev)
     stream.end = context.service.kv.watch(request.caller, wanted, stream.notify, stream.unread_bytes)
+    if request.finished:        # its connection could not cancel it yet
+        stream.end()
+
+
+def _formats_for(request: Request) -> Sequence[EventFormat]:
+    if is_event_source(request.headers):
+        return EVENT_SOURCE_FORMATS
+    return NDJSON_FORMATS if accepts(request, NDJSON) else SSE_FORMATS
 
 
 def _start_revision(params: Params, request: Request) -> int | None:
     """Return the revision after which the watch starts, or None to start at the current revision."""
-    last_event_id = request.headers.get(b"last-event-id", b"").strip()
+    last_event_id = request.position or request.headers.get(b"last-event-id", b"").strip()
     if last_event_id:
         if not last_event_id.isdigit() or int(last_event_id) > MAX_REVISION:
             invalid(f"invalid Last-Event-ID {excerpt(last_event_id)!r}: must be the id of a watch event")
@@ -84,14 +89,35 @@ def _start_revision(params: Params, request: Request) -> int | None:
     return max(0, params.integer("from", 0, low=0, high=MAX_REVISION) - 1)
 
 
+def end_watch(request: Request, error: HttpError) -> None:
+    """End a stream with an error."""
+    # After compaction, send no `id`: a browser would resume there and silently skip the lost changes.
+    event_id = error.fields["revision"] if error.code == "WATCH_ENDED" else None
+    request.end_stream(_formats_for(request)[0].end(error, event_id))
+
+
+def interrupt_watch(request: Request) -> None:
+    """End a watch that could continue elsewhere, and report the revision from which to resume."""
+    if request.streaming:
+        end_watch(request, _watch_error(Failure(Status.WATCH_ENDED, revision=int(request.position))))
+    else:
+        request.fail(read_error(Failure(Status.SHUTTING_DOWN)))
+
+
+def _watch_error(failure: Failure) -> HttpError:
+    error = read_error(failure)
+    if failure.status in (Status.WATCH_ENDED, Status.COMPACTED):
+        error.fields["from"] = failure.revision + 1
+    return error
+
+
 class WatchStream:
-    """Streams the events of one watch to its client."""
+    """Streams the events of one watch to its client. The request's position is the last revision that was sent."""
 
     def __init__(self, request: Request, event_format: EventFormat, with_prev: bool) -> None:
         self._request = request
         self._format = event_format
         self._with_prev = with_prev
-        self._sent_revision = 0
         self._waiting: deque[Events | Failure] | None = None
         """While large events are being encoded, the notifications that follow them."""
         self._waiting_bytes = 0
@@ -123,7 +149,7 @@ class WatchStream:
             if text is None:
                 self._request.connection.abort()
             elif not self._request.finished:
-                self._sent_revision = events.revision
+                self._request.position = b"%d" % events.revision
                 self._request.send(text)
                 for notification in waiting:
                     self.notify(notification)
@@ -138,7 +164,8 @@ class WatchStream:
         if events.nbytes > LARGE_EVENTS_BYTES:
             self._send_large(events)
             return
-        self._sent_revision = revision = events.revision
+        revision = events.revision
+        request.position = b"%d" % revision
         if not request.streaming:
             request.has_waited = True
             request.start_stream(event_format.content_type, UNBUFFERED)
@@ -149,14 +176,13 @@ class WatchStream:
             request.send(event_format.progress(revision))
 
     def _end_with_error(self, failure: Failure) -> None:
-        error, status, revision = read_error(failure), failure.status, failure.revision
-        if status in (Status.WATCH_ENDED, Status.COMPACTED):
-            error.fields["from"] = revision + 1
-        if self._request.streaming:
-            # After compaction, send no `id`: a browser would resume there and silently skip the lost changes.
-            self._request.end_stream(self._format.end(error, revision if status == Status.WATCH_ENDED else None))
+        request, error = self._request, _watch_error(failure)
+        if request.streaming and failure.status in (Status.WATCH_ENDED, Status.MOVED):
+            request.position = b"%d" % max(failure.revision, int(request.position))
+        if request.streaming and not request.is_forwarded and failure.status != Status.MOVED:
+            end_watch(request, error)
         else:
-            self._request.fail(error)
+            request.fail(error)
 
     @property
     def memory_bytes(self) -> int:
@@ -166,12 +192,8 @@ class WatchStream:
     def finish_now(self) -> None:
         """End the stream because the connection is closing, and report the revision from which to resume."""
         self.end()
-        if self._request.finished:
-            return
-        if self._request.streaming:
-            self._end_with_error(Failure(Status.WATCH_ENDED, revision=self._sent_revision))
-        else:
-            self._request.fail(read_error(Failure(Status.SHUTTING_DOWN)))
+        if not self._request.finished:
+            interrupt_watch(self._request)
 
     def cancel(self) -> None:
         """Cancel the watch because the client has disconnected."""

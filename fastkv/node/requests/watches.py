@@ -382,8 +382,9 @@ class WatchRegistry:
         """End the watches on slots that the shard has just given up."""
         for watch in list(self._all):
             if (refusal := _refusal(watch.watch_filter, self._machine.table.slots)) is not None and watch in self._all:
+                revision = self._resume_revision(watch)     # the new shard's history may start after the last event
                 self.cancel(watch)
-                watch.notify(refusal[0], 0, refusal[1])
+                watch.notify(refusal[0], revision, refusal[1])
 
     def restart(self) -> None:
         """Close all watches after a snapshot has replaced the state, so that they catch up from the history again."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv.errors import FastKVError, ProtocolError, Unavailable, error_for
+from fastkv.errors import FastKVError, ProtocolError, RequestError, Unavailable, Unsupported, error_for
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.results import Failure, Page, WriteResult, decode_write
@@ -16,6 +17,7 @@ from fastkv.service.shards.local import result_of
 from fastkv.service.shards.service import ShardService
 from fastkv.shard_map import Shard
 from fastkv.wire.client import decode_write_result, encode_scan_request
+from fastkv.wire.http import HttpPart, HttpRequest
 from fastkv.wire.requests import Delete, DeleteRange, Range, encode_write, scan_request
 from fastkv.wire.shards import Ask, Description
 
@@ -41,6 +43,12 @@ class Forwarder(Protocol):
 
     async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
         """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
+
+    async def follow(self, identity: Identity, shard: Shard, body: bytes, on_part: Callable[[bytes], bool]) -> None:
+        """Send a forwarded HTTP request as WATCH, and pass each response to `on_part` until that returns False.
+
+        Raise WatchEnded if the request was interrupted, and a node is ready to get it again.
+        """
 
 
 class Access(Protocol):
@@ -105,10 +113,13 @@ class RemoteAccess:
         self._shard = shard
         self._identity = identity
 
-    async def _request(self, frame: Frame) -> tuple[int, int, bytes]:
+    def _connections(self) -> Forwarder:
         if self._forwarder is None:
             raise Unavailable("this node cannot connect to other shards")
-        status, flags, body = await self._forwarder.request(self._identity, self._shard, frame)
+        return self._forwarder
+
+    async def _request(self, frame: Frame) -> tuple[int, int, bytes]:
+        status, flags, body = await self._connections().request(self._identity, self._shard, frame)
         if status not in (Status.OK, Status.KEY_NOT_FOUND):
             raise _error_of(status, b"" if status == Status.PRECONDITION_FAILED else body)
         return status, flags, body
@@ -136,3 +147,27 @@ class RemoteAccess:
         frame = Frame(opcode, command, request.db or 0, writes=True, is_idempotent=once is not None)
         status, flags, body = await self._request(frame)
         return decode_write(request, status, bool(flags & FrameFlag.CREATED), *decode_write_result(body))
+
+    async def send_http(self, request: HttpRequest, *, writes: bool) -> HttpPart:
+        """Forward an HTTP request, and return its first part. Raise Unsupported if the shard's release is too old."""
+        with _refusal_as_unsupported():
+            _, _, body = await self._request(Frame(Opcode.SHARD, request.encode(as_watch=False), writes=writes))
+        return HttpPart.decode(body)
+
+    async def follow_http(self, request: HttpRequest, on_part: Callable[[HttpPart], bool]) -> None:
+        """Forward a watch or a long poll, as `Forwarder.follow` does. Raise Unsupported as `send_http` does."""
+        body = request.encode(as_watch=True)
+        with _refusal_as_unsupported():
+            await self._connections().follow(
+                self._identity, self._shard, body, lambda part: on_part(HttpPart.decode(part))
+            )
+
+
+@contextmanager
+def _refusal_as_unsupported() -> Iterator[None]:
+    try:
+        yield
+    except RequestError as error:
+        if error.code != Status.INVALID_REQUEST.name:
+            raise
+        raise Unsupported(f"the shard does not accept this forwarded request: {error}") from None

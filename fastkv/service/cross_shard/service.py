@@ -1,4 +1,4 @@
-"""`CrossShardService`: the requests of the APIs that cover all shards."""
+"""`CrossShardService`: the requests of the APIs that reach other shards."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from fastkv._core.codes import Consistency
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
 from fastkv.config import Limits
-from fastkv.errors import PermissionDenied
+from fastkv.errors import Moved, PermissionDenied
 from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
 from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import RangeDeletion
@@ -47,6 +47,13 @@ class CrossShardService:
         if shard.name == self._shards.local.name:
             return self.local_access(identity)
         return RemoteAccess(self._forwarder, shard, identity)
+
+    def owner_of(self, slot: int, identity: Identity) -> RemoteAccess:
+        """Return a client's access to the other shard that has a slot. Raise Moved if this node knows of none."""
+        for shard in self._shards.topology.others:
+            if shard.nodes and shard.owns(slot):
+                return RemoteAccess(self._forwarder, shard, identity)
+        raise Moved(f"this node does not know the shard of slot {slot} yet")
 
     async def delete(self, identity: Identity, deletion: RangeDeletion) -> None:
         """Complete a deletion on all shards. Its tallies have the results and the errors."""

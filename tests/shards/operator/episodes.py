@@ -16,6 +16,7 @@ from fastkv.chaos.node import NO_RESPONSE
 from fastkv.chaos.polling import PATIENCE_S
 from tests.framework.clients import PASSWORD
 from tests.framework.cluster import eventually
+from tests.shards.http_clients import REDIRECT
 from tests.shards.operator.actions import BRIEF_S, Operator
 from tests.shards.operator.advice import follow_advice, initialize
 from tests.shards.operator.checks import Checks, Fault
@@ -216,9 +217,12 @@ def _finish_and_crash(operator: Operator, source: str, standby: str) -> None:
     node, has_ended = next(iter(machines.clusters[source])), Event()
     keys = sorted(operator.model.keys_of(source), key=slot_of)
 
+    def is_redirected(key: str) -> bool:
+        return node.request("GET", f"/kv/{key}", None, REDIRECT)[0] == 307
+
     def crash_at_release() -> None:
         with suppress(*NO_RESPONSE):
-            while not has_ended.is_set() and all(node.get(key)[0] != 307 for key in (keys[1], keys[-1])):
+            while not has_ended.is_set() and not any(map(is_redirected, (keys[1], keys[-1]))):
                 pass
         machines.stop(victim)
 

@@ -81,7 +81,7 @@ export class KeysView {
       this.#showDatabases();
     }
     this.#isOld ||= hasChanged || this.#tree.hasFailed;
-    if (hasChanged || this.#pane.hasFailed) this.#pane.refresh();
+    if (hasChanged || this.#pane.hasFailed || this.#pane.isOnOtherShard) this.#pane.refresh();
     if (this.#isOld && this.#tree.mayRefresh) {
       this.#isOld = false;
       this.#tree.refresh();

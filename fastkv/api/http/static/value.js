@@ -28,6 +28,7 @@ export class ValuePane {
   #shown = null;
   #position = {};
   #shards = [];
+  #cluster = '';
   #view = 'JSON';
   #writes = false;
   #form = null;
@@ -43,8 +44,9 @@ export class ValuePane {
   }
 
   /** Apply the cluster's overview: whether editing is enabled, and the shards. */
-  configure({ console_writes: writes, shards }) {
+  configure({ console_writes: writes, shards, cluster }) {
     this.#shards = shards;
+    this.#cluster = cluster;
     if (writes === this.#writes) return;
     this.#writes = writes;
     this.#shown?.table?.root.remove();
@@ -65,6 +67,12 @@ export class ValuePane {
   /** Whether the value should be read again even if nothing has changed. */
   get hasFailed() {
     return this.#shown ? Boolean(this.#shown.table?.hasFailed) : this.#isUnavailable;
+  }
+
+  /** Whether the key is on another shard, whose changes this node's revision does not show. */
+  get isOnOtherShard() {
+    const owner = this.#key && shardOf(this.#shards, this.#key);
+    return Boolean(owner) && owner.name !== this.#cluster;
   }
 
   /** Return whether another key may be shown. Ask the user if that would discard an edit. */
