@@ -31,6 +31,8 @@ from fastkv.wire.shards import Ask
 MAX_ROUTES = 256
 """The pairs of an identity and a shard that have a connection."""
 IDLE_S = 30.0
+SLOW_TIMEOUTS = 3
+"""The request timeouts that a slow request may take."""
 VOUCHING_HINT = "with a certificate or a login, all shards need release 0.6 and a common CA for their nodes"
 _INTERRUPTIONS = (RETRYABLE_STATUSES - {Status.OVERLOADED}) | {Status.WATCH_ENDED}
 
@@ -52,6 +54,14 @@ class _PeerTls(ClientTls):
     def verify_server(self, connection: ssl.SSLObject) -> None:
         if not is_any_node(connection, self._shard):
             raise ConnectionError(f"its certificate is not that of a node of shard {self._shard!r}")
+
+
+class _PatientRetry(RetryState):
+    """Keeps waiting for a node that answers PING. On another node, the request would only start again."""
+
+    @property
+    def safe_to_resend(self) -> bool:
+        return False
 
 
 _RouteKey = tuple[str, Caller | None, bytes]
@@ -103,6 +113,7 @@ class ShardForwarder:
 
     def __init__(self, config: NodeConfig, encryption: NodeTls | None) -> None:
         self._config = config
+        self._timeout_s = config.limits.request_timeout_ms / 1000
         self._encryption = encryption
         self._client_tls: ClientTls | None = None
         self._routes: dict[_RouteKey, _Route] = {}
@@ -111,9 +122,11 @@ class ShardForwarder:
 
     async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
         """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
-        retry = RetryState(writes=frame.writes, idempotent=frame.is_idempotent)
+        retry_type = _PatientRetry if frame.may_be_slow else RetryState
+        retry = retry_type(writes=frame.writes, idempotent=frame.is_idempotent)
+        timeout_s = self._timeout_s * (SLOW_TIMEOUTS if frame.may_be_slow else 1)
         async with self._using(identity, shard) as route:
-            deadline = route.cluster.deadline(None)
+            deadline = route.cluster.deadline(timeout_s)
             reply = await route.cluster.request_with_retries(deadline, frame.opcode, frame.body, retry, db=frame.db)
             route.was_denied |= reply.status == Status.PERMISSION_DENIED
         return reply.status, reply.flags, reply.body
@@ -180,7 +193,7 @@ class ShardForwarder:
                 raise Overloaded("too many users have requests to other shards in flight on this node; retry")
             self._drop(idle)
         settings = Settings(
-            timeout_s=self._config.limits.request_timeout_ms / 1000,
+            timeout_s=self._timeout_s,
             connect_timeout_s=TIMEOUT_S,
             cluster=shard,
             credentials=credentials,

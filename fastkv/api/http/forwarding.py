@@ -34,6 +34,8 @@ from fastkv.wire.shards import moved_slot
 
 REDIRECT_HEADER = b"x-fastkv-redirect"
 RETRY_S = 0.1
+SLOW_OPS = frozenset({"scan", "delete_prefix"})
+"""A scan may first wait for a frozen node that has its view, and a deletion may proceed key by key."""
 FORWARDED_HEADERS = (
     b"accept", b"content-encoding", b"content-type", b"idempotency-key", b"if-match", b"if-none-match",
     b"last-event-id", b"traceparent", b"tracestate",
@@ -168,7 +170,8 @@ class Forwarding:
         if self._is_long_lived:
             await owner.follow_http(forwarded, self._relay)
         else:
-            self._relay(await owner.send_http(forwarded, writes=not request.is_safe))
+            part = await owner.send_http(forwarded, writes=not request.is_safe, may_be_slow=request.op in SLOW_OPS)
+            self._relay(part)
 
     # -- responding ----------------------------------------------------------------------------------------------------
 

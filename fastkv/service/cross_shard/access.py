@@ -36,6 +36,8 @@ class Frame(NamedTuple):
     writes: bool = False
     is_idempotent: bool = False
     """Whether a write may be sent again after it got no response."""
+    may_be_slow: bool = False
+    """Whether a working node may need more than a request timeout for it."""
 
 
 class Forwarder(Protocol):
@@ -148,10 +150,11 @@ class RemoteAccess:
         status, flags, body = await self._request(frame)
         return decode_write(request, status, bool(flags & FrameFlag.CREATED), *decode_write_result(body))
 
-    async def send_http(self, request: HttpRequest, *, writes: bool) -> HttpPart:
+    async def send_http(self, request: HttpRequest, *, writes: bool, may_be_slow: bool) -> HttpPart:
         """Forward an HTTP request, and return its first part. Raise Unsupported if the shard's release is too old."""
+        frame = Frame(Opcode.SHARD, request.encode(as_watch=False), writes=writes, may_be_slow=may_be_slow)
         with _refusal_as_unsupported():
-            _, _, body = await self._request(Frame(Opcode.SHARD, request.encode(as_watch=False), writes=writes))
+            _, _, body = await self._request(frame)
         return HttpPart.decode(body)
 
     async def follow_http(self, request: HttpRequest, on_part: Callable[[HttpPart], bool]) -> None:
