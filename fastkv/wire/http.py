@@ -61,7 +61,7 @@ class Next(IntEnum):
 
 
 class HttpPart(NamedTuple):
-    """A response, or a piece of a stream."""
+    """A response, or a piece of a stream. An empty one reports that a long poll is waiting."""
 
     next: Next
     head: bytes = b""

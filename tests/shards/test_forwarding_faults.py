@@ -115,7 +115,8 @@ def test_open_requests_survive_the_loss_of_the_leader(deployment, fault):
         assert fault != "stop" or 504 not in statuses
         assert_each_increment(changes, statuses[200])
         fetch(entry, "PUT", f"/kv/{ON_A}quiet", "new")
-        assert response_of(poll).json["value"] == "new"
+        polled = response_of(poll)
+        assert polled.json.get("value") == "new", polled
 
 
 def test_only_a_write_that_was_sent_has_an_unknown_outcome(deployment):

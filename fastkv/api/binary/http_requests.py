@@ -150,15 +150,17 @@ class _Exchange:
 
     def on_output(self, request: Request) -> None:
         """Send the new output as a part."""
-        output = request.output
+        body = request.output
         request.output = b""
         if self._request is None:
             return
         if request.failure is not None:
             self._send_error(request, request.failure)
             return
-        head, body = (b"", output) if self._has_sent_head else split_response(output)
-        self._has_sent_head = True
+        head = b""
+        if body and not self._has_sent_head:
+            self._has_sent_head = True
+            head, body = split_response(body)
         following = self._next_of(request)
         position = request.position if request.streaming else b""
         if following is not Next.PART:

@@ -88,7 +88,8 @@ class Forwarding:
         """Take over the request from its handler."""
         request = self._request
         request.long_lived = self
-        request.is_relayed = request.is_barrier = True
+        request.is_relayed = True
+        request.is_barrier = True
         request.has_waited = request.has_waited or self._is_long_lived
         self._continue_when_ready()
 
@@ -140,13 +141,12 @@ class Forwarding:
         clock = asyncio.get_running_loop().time
         deadline = math.inf
         while True:
-            began = clock()
             part_count = self._part_count
             try:
                 await self._send()
                 return
             except (Moved, WatchEnded):
-                if self._part_count > part_count or clock() - began > self._patience_s:
+                if self._part_count > part_count:
                     deadline = math.inf
                 deadline = min(deadline, clock() + self._patience_s)
                 if clock() >= deadline:
@@ -185,10 +185,10 @@ class Forwarding:
         self._part_count += 1
         if part.error:
             self._fail(HttpError.decode(part.error))
-        elif part.next is Next.NOTHING and not part.position:
-            request.relay(part.head, part.body, part.code.decode())
-        else:
+        elif part.position:
             self._relay_stream(part)
+        elif part.next is Next.NOTHING:
+            request.relay(part.head, part.body, part.code.decode())
         return part.next is Next.PART
 
     def _relay_stream(self, part: HttpPart) -> None:

@@ -120,6 +120,10 @@ class LongPoll:
             self._finish(request, result)
             return
         request.has_waited = True
+        if request.is_forwarded:
+            request.send(b"")      # the sender counts this as progress
+            if self._done:
+                return
         if result.record is None and self._after:       # the history shows whether the key existed at that revision
             self._cancel_watch()
             self._watch(self._after)

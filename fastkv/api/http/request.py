@@ -363,7 +363,8 @@ class Request:
         """Mark the request as finished, release its rate limits, record its metrics and end its span."""
         self.finished = True
         self.code = code
-        self.long_lived = self.produce = None       # they refer to this request
+        self.long_lived = None      # it refers to this request
+        self.produce = None
         for limiter in self.rate_limiters:
             limiter.release()
         server = self.connection.server

@@ -176,7 +176,8 @@ class WatchStream:
             request.send(event_format.progress(revision))
 
     def _end_with_error(self, failure: Failure) -> None:
-        request, error = self._request, _watch_error(failure)
+        request = self._request
+        error = _watch_error(failure)
         if request.streaming and failure.status in (Status.WATCH_ENDED, Status.MOVED):
             request.position = b"%d" % max(failure.revision, int(request.position))
         if request.streaming and not request.is_forwarded and failure.status != Status.MOVED:
