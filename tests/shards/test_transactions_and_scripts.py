@@ -288,3 +288,17 @@ def test_requests_in_flight_at_a_release_are_whole_and_redirected_as_by_redis(de
         committed = outcomes["write", *done] + outcomes["watched", *done]
         assert list(map(int, client.mget("{c}n", "{c}m"))) == [committed] * 2
         assert [int(client.get(f"{tag}s")) for tag in (LOW, MIDDLE)] == [outcomes["script", ""]] * 2
+
+
+@pytest.mark.long
+def test_a_node_without_a_majority_redirects_the_keys_of_other_shards(deployment):
+    (survivor, *others), (owner,) = deployment.start(a=3, b=1)
+    for node in others:
+        node.kill()
+    moved = b"-MOVED 15495 %b:%d\r\n" % (HOST.encode(), cluster_port(owner))
+    with closing(Client(cluster_port(survivor))) as client:
+        assert client.output("get {a}", "ping", "mset {a}1 1 {a}2 2") == moved + b"+PONG\r\n" + moved
+        assert client.output("blpop {a} 0") == moved
+        assert client.output("client reply skip", "get {a}", "get {a}") == moved
+        assert client.replies("multi", "get {a}", "exec") == [OK, "MOVED", "EXECABORT"]
+        assert client.raw("evalsha", "0" * 40, 1, "{a}") == moved

@@ -3,6 +3,7 @@
 | Command | What happens |
 |---|---|
 | on keys | it joins the connection's pipeline. A read after a write goes to the leader with it |
+| on the keys of another shard | this node replies MOVED |
 | SELECT, PING, ECHO | this node executes it, and the reply waits for its turn |
 | MULTI … EXEC | the commands are queued, and join the pipeline as one request; see `multi_queue.pyx` |
 | one that may block | it is tried in the pipeline, and sent again alone if it has to wait |
@@ -101,6 +102,8 @@ cdef class Dispatcher(BaseConnection):
             return send_message(self, arguments, nbytes)
         if command.traits & LOCAL:
             return run_locally(self, command, arguments)
+        if current_slots(self) is not None and redirect(self, command, arguments):
+            return DISPATCHED
         if command.timeout_at and command.find_timeout(arguments):
             return try_blocking(self, command, arguments, nbytes, is_last)
         return send_command(self, command, arguments, nbytes, ORDINARY, is_last)
@@ -200,6 +203,24 @@ cdef inline bint is_supported(Dispatcher self, Command command, Arguments argume
     if command.traits & NAMES_SCRIPT:       # the owner fetches it from another node
         return self.commands.engine.scripts.source(key_bytes(arguments.at(1))) is not None
     return not command.traits & NESTED
+
+
+cdef inline Slots current_slots(Dispatcher self):
+    return self.commands.engine.workspace.table.slots
+
+
+cdef bint redirect(Dispatcher self, Command command, Arguments arguments) except -1:
+    """Reply MOVED if a command is for another shard, and return whether it is. That needs no leader."""
+    cdef int slot = declared_slot(command.keys, arguments)
+    if current_slots(self).status_of(slot) != Status.MOVED:
+        return False
+    cdef bytes error = b"-%b\r\n" % self.commands.engine.context.shared.redirect(slot)
+    if is_within_rate(self):
+        count_reply(self, command.metric, Status.MOVED, self.stats.counts.now_us)
+        self.reply_last(borrow(error))
+    else:
+        refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
+    return True
 
 
 cdef inline bint may_publish(int traits) noexcept:
@@ -428,7 +449,7 @@ cdef Verdict open_queue(Dispatcher self) except *:
 
 
 cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes) except *:
-    cdef Slots slots = self.commands.engine.workspace.table.slots
+    cdef Slots slots = current_slots(self)
     cdef int slot = NO_SLOT if slots is None else declared_slot(command.keys, arguments)
     if command is SELECT or slot != NO_SLOT and slots.status_of(slot) != Status.OK:
         return FOR_OWNER

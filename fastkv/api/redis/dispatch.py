@@ -149,12 +149,12 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.clients.is_redirecting:
             redirect(session, command, arguments)
         session.command.writes = command.name == "exec" or is_write(session, command, arguments)
+        if session.queue.is_open or command.on_session is None:
+            slot = multi.check_command_slot(session, command, arguments)
         if command.has(CommandTrait.NAMES_SCRIPT):
             await session.clients.scripts.fetch(arguments[1:2])
-        if session.queue.is_open:
-            slot = multi.check_command_slot(session, command, arguments)
-            if command.queueable:
-                return multi.queue(session, command, arguments, slot)
+        if session.queue.is_open and command.queueable:
+            return multi.queue(session, command, arguments, slot)
     except CommandError as error:
         raise multi.flag_transaction_error(session, arguments, error) from None
     if command.on_session is None:

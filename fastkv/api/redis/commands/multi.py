@@ -62,7 +62,7 @@ async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def check_command_slot(session: Session, command: Command, arguments: list[bytes]) -> int:
-    """Return the slot of a command after MULTI, for `queue`. Raise CommandError unless this shard serves it."""
+    """Return the slot of a command, for `queue`. Raise CommandError unless this shard serves it."""
     keys = NO_KEYS if session.service.shards.local.slots is None else command.routing_keys
     slot = declared_slot(keys, Arguments(arguments if keys is not NO_KEYS else ()))
     _require_slot(session, slot)
