@@ -93,10 +93,8 @@ def encode_cancel(request_id: int) -> bytes:
 
 
 def decode_cancel(data: bytes) -> int | None:
-    """Return the request ID in the result of `encode_cancel`, or None for any other body."""
-    if len(data) != _CANCEL.size or data[0] != WATCH_HTTP | CANCEL:
-        return None
-    return _unpack(_CANCEL, data)[1]
+    """Return the request ID that a body cancels, or None if it is a request. Raise ValueError if it is truncated."""
+    return _unpack(_CANCEL, data)[1] if data[0] & CANCEL else None
 
 
 def _unpack(layout: struct.Struct, data: bytes) -> tuple[int, ...]:

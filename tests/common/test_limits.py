@@ -9,11 +9,14 @@ import pytest
 
 import fastkv
 from fastkv.chaos.polling import eventually
+from fastkv.codec import Opcode, Status
 from fastkv.config import Limits
 from fastkv.errors import NotDone, RequestError
+from fastkv.wire import http
+from fastkv.wire.watches import WatchRequest, encode_cancel, encode_watch
 from tests.e2e.load import Writers
 from tests.framework.apis import Binary, every_api
-from tests.framework.clients import binary_client, redis_client
+from tests.framework.clients import binary_client, raw_client, redis_client
 from tests.framework.cluster import Cluster, running_cluster
 from tests.framework.security import add_user
 
@@ -118,6 +121,24 @@ def test_a_new_rate_limit_refuses_a_users_open_connection_and_no_other_user(secu
             set_limit(0)
         assert not any(is_refused() for _ in range(20))
         assert node.metric(limited) > before or api is Binary
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_client_over_its_limit_can_cancel_a_watch(tmp_path, is_forwarded):
+    start, cancel = encode_watch(WatchRequest(b"k")), encode_cancel
+    if is_forwarded:
+        start, cancel = http.HttpRequest(b"GET", b"/watch", b"", {}, b"").encode(as_watch=True), http.encode_cancel
+    settings = {"limits": {"address_requests_per_s": 1}}
+    with Cluster(tmp_path, 1, settings=settings, in_process=True) as cluster:
+        (node,) = cluster
+        node.start()
+        eventually(lambda: node.health()["leader"])
+        with raw_client(node) as raw:
+            started = eventually(lambda: (answer := raw.ask(Opcode.WATCH, start)).code == Status.OK and answer)
+            eventually(lambda: raw.ask(Opcode.PING).code == Status.OVERLOADED)
+            request_id = raw.send(Opcode.WATCH, cancel(started.request_id))
+            assert next(each for each in iter(raw.read, None) if each.request_id == request_id).code == Status.OK
 
 
 @pytest.mark.integration

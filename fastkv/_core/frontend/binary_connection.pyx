@@ -35,6 +35,7 @@ from fastkv._core.frontend.replies import status_message
 # result longer than SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
 cdef enum:
     CLIENT_OPCODES = 64
+    CANCEL_WATCH = 8                # a flag in the first byte of WATCH
     GET_HEADER_BYTES = 4            # both have the length of the key at offset 2
     SCAN_HEADER_BYTES = 16
     UNREAD_RESULTS_BYTES = 128 << 20
@@ -241,6 +242,8 @@ cdef class BinaryConnection(BaseConnection):
 
     cdef bint admit(self, Frame* frame) except -1:
         """Count a request against the rate limits. Returns False, after rejecting it, if it exceeds one."""
+        if frame.opcode == Opcode.WATCH and frame.length and frame.body[0] & CANCEL_WATCH:
+            return True         # clients do not repeat it, so the watch would stay open
         cdef bint allowed = self.begin_request()
         if frame.opcode == Opcode.WATCH:        # has any number of replies, and its own limit
             self.end_request()

@@ -56,13 +56,13 @@ class HttpRequests:
             self._flush()
 
         exchanges = self._open.setdefault(connection, {})
-        if (cancelled_id := decode_cancel(body)) is not None:
-            if cancelled_id in exchanges:
-                exchanges[cancelled_id].cancel()
-            reply(Status.OK, b"")
-            return
         is_watch = opcode == Opcode.WATCH
         try:
+            if (cancelled_id := decode_cancel(body)) is not None:
+                if cancelled_id in exchanges:
+                    exchanges[cancelled_id].cancel()
+                reply(Status.OK, b"")
+                return
             forwarded = self._decode(body, is_watch=is_watch)
         except ValueError as error:
             reply(Status.INVALID_REQUEST, f"invalid forwarded HTTP request: {error}".encode())

@@ -11,6 +11,8 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import encode_command
 from fastkv.node.requests import watches as module
 from fastkv.node.requests.watches import WatchFilter
+from fastkv.shard_map import Shard, ShardRecord
+from tests.kv.machine import segment
 from tests.marks import expect_mark
 from tests.node.conftest import Bench
 from tests.node.watchers import ALL, Node, Watcher
@@ -303,3 +305,20 @@ def test_many_filters_do_not_each_hold_a_copy_of_a_large_change(monkeypatch: pyt
     for watcher in watchers:
         assert (watcher.status, watcher.revision) == (Status.OK, 4)
         watcher.check()
+
+
+def test_a_quiet_watch_on_a_moved_slot_ends_with_the_current_revision() -> None:
+    """The history of the new shard may start after the watch's last notification."""
+    node = Node()
+    watcher = Watcher(node, WatchFilter(b"{a}"))
+    for _ in range(3):
+        node.watches.advance()
+        node.put(b"other")
+    node.watches.advance()
+    index = node.machine.applied_index + 1
+    body = bytes(8) + ShardRecord("", "", Shard("a", 1), sweeping=True).encode()       # replaces version 0
+    node.machine.apply(segment(index, (Kind.ENTRY_SHARDS, body)), index, index, None)
+    ends = []
+    watcher.watch.notify = lambda status, revision, _: ends.append((status, revision))
+    node.watches.end_moved()
+    assert ends == [(Status.MOVED, 3)]
