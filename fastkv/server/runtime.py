@@ -384,7 +384,7 @@ class Runtime:
         drained = asyncio.Event()
         self.node.drain(drained.set)
         await drained.wait()
-        await self.redis.failover.hand_over()
+        await self.redis.hand_over()      # other shards poll this node for its successor, so it must still read
         self.binary.stop_reading()
         self.redis.stop_reading()
         self.node.watches.send_progress()

@@ -29,7 +29,7 @@ class Ask(IntEnum):
     DESCRIPTION = 1
     """Another shard appends its own claim; see `encode_claim`."""
     CURRENT_DESCRIPTION = 2
-    """The same after a read round."""
+    """The same after a read round. With a claim, the node also polls that shard immediately."""
     USERS = 3
     ENTRIES = 4
     PUBLISH = 5
@@ -63,6 +63,8 @@ class Description:
     """The names of the other shards that have answered the node's last poll."""
     conflicting: tuple[Shard, ...] = ()
     """The clusters that the node knows to claim a slot of another."""
+    is_unsubscribing: bool = False
+    """Whether the node's subscribers of moved shard channels have yet to reach their new shard."""
 
     @property
     def shards(self) -> list[Shard]:
@@ -114,6 +116,7 @@ class Description:
             requires_auth=fields.get("requires_auth"),
             responding=tuple(field(fields, "responding", list, [])),
             conflicting=tuple(map(Shard.from_json, field(fields, "conflicting", list, []))),
+            is_unsubscribing=field(fields, "is_unsubscribing", bool, False),
         )
 
 

@@ -97,7 +97,7 @@ def redis_client(node: Node, user: User = None, **options: Any) -> redis.Redis:
     if node.tls:
         files = zip(("ssl_ca_certs", "ssl_certfile", "ssl_keyfile"), tls_files(node, login), strict=False)
         defaults.update(files, ssl=True)
-    return redis.Redis("127.0.0.1", node.raft_port, **defaults | options)
+    return redis.Redis("127.0.0.1", **{"port": node.raft_port} | defaults | options)
 
 
 @contextmanager

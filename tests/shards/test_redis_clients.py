@@ -106,6 +106,13 @@ def test_a_refused_request_does_nothing(shards):
             client.sentinel_masters()
 
 
+def test_a_redirected_watch_does_not_fail_the_next_transaction(shards):
+    with redis_client(shards.seed, single_connection_client=True) as client:
+        with pytest.raises(redis.exceptions.MovedError):
+            client.execute_command("WATCH", HIGH)
+        assert [client.execute_command(*each.split()) for each in ("MULTI", f"LPOP {LOW}", "EXEC")][-1] == [None]
+
+
 def test_messages_reach_each_shard_once_and_in_order(shards):
     a, b, c = shards.clusters
     sent = [b"%d" % number * (1 if number % 500 else 50_000) for number in range(3000)]

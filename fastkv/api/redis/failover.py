@@ -55,13 +55,14 @@ class FailoverMonitor:
             self._schedule(0)
 
     async def hand_over(self) -> None:
-        """Wait until the leader has replaced this stopping node as the master, and tell the subscribers."""
+        """Wait until the nodes name another master than this stopping node, and tell the subscribers."""
         deadline = time.monotonic() + HAND_OVER_S
         while time.monotonic() < deadline:
             topology = self._masters.update()
             self._announce(topology)
             status, master = topology.status, topology.master
-            if master is None or master.node_id != status.node_id or status.leader in ("", status.node_id):
+            is_master = master is not None and master.node_id == status.node_id
+            if status.leader in ("", status.node_id) or (topology.is_agreed and not is_master):
                 return
             await asyncio.sleep(UNSETTLED_INTERVAL_S)
 

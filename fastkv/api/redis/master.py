@@ -6,8 +6,9 @@ keeps the current one for as long as that can serve. Safety does not depend on t
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -23,6 +24,9 @@ STALL_S = 0.5
 """A peer with a link is down this long after its status has expired, or after an election timeout if that is longer."""
 PAUSE_S = 1.0
 """This long without an update means that this process was paused, and has yet to read what its peers sent meanwhile."""
+START_S = 2.5
+"""A node that has started learns the master within this time and one stall, unless it is cut off or far behind."""
+POLL_S = 0.025
 
 
 class Health(IntEnum):
@@ -54,20 +58,24 @@ class Report(NamedTuple):
     master: Master | None
     rejected_epoch: int
     """The epoch whose master SENTINEL FAILOVER is waiting to replace, or 0."""
+    reaches_master: bool = False
 
     def encode(self) -> dict[str, Any]:
         """Return it as a JSON object."""
         master = [*self.master[:-1], *self.master.address] if self.master else None
-        return {"health": int(self.health), "master": master, "rejected": self.rejected_epoch}
+        fields = {"health": int(self.health), "master": master, "rejected": self.rejected_epoch}
+        return fields | {"reaches_master": self.reaches_master}
 
     @classmethod
     def decode(cls, fields: object) -> Report | None:
         """Parse a peer's report. Return None if it has none in this format, as with an older release."""
+        reaches_master = isinstance(fields, dict) and fields.get("reaches_master") is True
         match fields:
             case {"health": int(health), "rejected": int(rejected), "master": master} if 0 <= health <= Health.DOWN:
                 match master:
                     case [int(term), int(epoch), str(node_id), str(host), int(port)]:
-                        return cls(Health(health), Master(term, epoch, node_id, HostPort(host, port)), rejected)
+                        chosen = Master(term, epoch, node_id, HostPort(host, port))
+                        return cls(Health(health), chosen, rejected, reaches_master)
                 return cls(Health(health), None, rejected)
         return None
 
@@ -101,11 +109,15 @@ class Topology(NamedTuple):
     """Whether this node is in contact with a leader that has confirmed `master`."""
     is_settled: bool
     """Whether, in addition, no change of the master is in sight."""
+    is_agreed: bool
+    """Whether the peers that respond name the same master, and it is not about to count as down. It needs no leader."""
+    is_master_reached: bool
+    """Whether the master responds to this node or to one of those peers."""
 
     @property
     def replicas(self) -> list[Instance]:
         """The members that follow the master, including those that are down."""
-        master = self.master.node_id if self.master else ""
+        master = _name_of(self.master)
         return [node for node in self.nodes.values() if node.node_id != master and not node.names_itself]
 
 
@@ -121,7 +133,28 @@ class MasterTracker:
         """Whether this node has been unable to serve for so long that `failover` sends its clients away."""
         self.rejected_epoch = 0
         self._suspect_since: dict[str, float] = {}
-        self._updated_at = self._awake_since = clock()
+        self._updated_at = self._awake_since = self._started_at = clock()
+        self.stall_s = max(STALL_S, service.config.raft.election_timeout_ms / 1000)
+        self.start_s = START_S + self.stall_s
+        self._is_informed = False
+
+    @property
+    def is_new(self) -> bool:
+        """Whether this node has started so recently that it may not have heard from all nodes that run."""
+        return self._clock() - self._started_at < self.start_s
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether it is new, and has yet to catch up and to learn the master and the members' addresses."""
+        return not self._is_informed and self.is_new
+
+    async def wait_until(self, is_done: Callable[[Topology], bool], timeout_s: float) -> Topology:
+        """Update until the result meets a condition or the time is over, and return the last result."""
+        for _ in range(round(timeout_s / POLL_S)):
+            if is_done(topology := self.update()):
+                return topology
+            await asyncio.sleep(POLL_S)
+        return self.update()
 
     def update(self) -> Topology:
         """Take in the node's status and the peers' reports, and return the result."""
@@ -145,14 +178,50 @@ class MasterTracker:
                 master = _appoint(leader, master, status.term)
             elif leader.node_id == status.node_id and not self.is_stopping:     # else the next leader names itself
                 master = _appoint(self._choose(leader, nodes, master, reports), master, status.term)
-        if self.report != (own := own._replace(master=master)):
+        reaches_master = master is not None and self._reaches(status, master.node_id)
+        if self.report != (own := own._replace(master=master, reaches_master=reaches_master)):
             self.report = own
             self.on_report_changed()
 
-        if master is None or master.term < status.term or not (status.leader and status.readiness.has_leader):
-            return Topology(status, nodes, master, is_current=False, is_settled=False)
-        is_up = master.node_id in nodes and nodes[master.node_id].is_up and master.node_id not in self._suspect_since
-        return Topology(status, nodes, master, is_current=True, is_settled=is_awake and is_up)
+        heard = [report for peer, report in reports.items() if peer in status.peers and self._reaches(status, peer)]
+        topology = self._conclude(status, nodes, [own, *heard], is_awake=is_awake)
+        self._is_informed = self._is_informed or self._has_heard_all(topology)
+        return topology
+
+    def _reaches(self, status: NodeStatus, name: str) -> bool:
+        return name == status.node_id or self._service.peers.is_responsive(name)
+
+    def _conclude(
+        self, status: NodeStatus, nodes: Mapping[str, Instance], reports: Sequence[Report], *, is_awake: bool
+    ) -> Topology:
+        """Return the topology, given the reports of this node and of the peers that respond."""
+        master = self.report.master
+        name = _name_of(master)
+        agreeing = [report for report in reports if _name_of(report.master) == name]
+        is_suspect = name in self._suspect_since
+        is_in_doubt = is_suspect and name in nodes and nodes[name].health != Health.DOWN
+        is_agreed = is_awake and len(agreeing) == len(reports) and not is_in_doubt
+        has_leader = bool(status.leader) and status.readiness.has_leader
+        is_current = master is not None and master.term >= status.term and has_leader
+        is_up = name in nodes and nodes[name].is_up and not is_suspect
+        return Topology(
+            status,
+            nodes,
+            master,
+            is_current=is_current,
+            is_settled=is_current and is_agreed and is_up,
+            is_agreed=is_agreed,
+            is_master_reached=any(report.reaches_master for report in agreeing),
+        )
+
+    def _has_heard_all(self, topology: Topology) -> bool:
+        """Return whether this node has caught up, and has a link and a report for each peer that runs."""
+        status = topology.status
+        if not (topology.is_current and status.readiness.is_caught_up):
+            return False
+        needed = {name for name, node in topology.nodes.items() if node.health != Health.DOWN}
+        needed |= {status.leader, _name_of(topology.master)}
+        return all(name in status.peers and self._reaches(status, name) for name in needed - {status.node_id})
 
     def _update_suspects(self, status: NodeStatus, now: float) -> None:
         self._suspect_since = {
@@ -168,8 +237,7 @@ class MasterTracker:
 
     def _describe(self, status: NodeStatus, name: str, report: Report | None, now: float) -> Instance:
         config, source = self._service.config, status if name == status.node_id else status.peers.get(name)
-        stall_s = max(STALL_S, config.raft.election_timeout_ms / 1000)
-        patience_s = stall_s if self._service.peers.has_link(name) else CONFIRMATION_S
+        patience_s = self.stall_s if self._service.peers.has_link(name) else CONFIRMATION_S
         is_down = now - self._suspect_since.get(name, now) >= patience_s
         return Instance(
             name,
@@ -198,6 +266,10 @@ def can_serve(status: NodeStatus) -> bool:
     """Return whether a node serves current reads. An election or a short lag does not change the result."""
     keeps_up = status.readiness.is_caught_up or status.leader == status.node_id
     return status.readiness.has_leader and keeps_up and not status.alarm
+
+
+def _name_of(master: Master | None) -> str:
+    return master.node_id if master else ""
 
 
 def _appoint(node: Instance, previous: Master | None, term: int) -> Master:

@@ -15,11 +15,36 @@ from fastkv._core.redis.client_state import FastPath
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary, redirect_to_primary
 from fastkv.api.redis.session import ClientRegistry, Session
-from fastkv.api.redis.shard import describe_shard
+from fastkv.api.redis.shard import describe_shard, list_endpoints
+from fastkv.wire.shards import ACTIVE, Description
 
 log = logging.getLogger(__name__)
 
 POLL_S = 0.05
+IN_FLIGHT_S = 0.25
+"""How long a client may take to follow a redirect."""
+
+
+def is_preferred(clients: ClientRegistry) -> bool:
+    """Return whether redirects for this shard lead to this node."""
+    first = next(iter(list_endpoints(clients)), None)
+    return first is not None and first.node_id == clients.service.config.node_id
+
+
+async def hand_over(clients: ClientRegistry) -> None:
+    """Keep serving as the primary until no node of any shard sends clients here."""
+    config, shards = clients.service.config, clients.service.shards
+
+    def names_another(found: Description) -> bool:
+        own = [shard for shard in found.shards if shard.name == shards.name and shard.nodes]
+        return found.role != ACTIVE or all(shard.nodes[0].node_id != config.node_id for shard in own)
+
+    if clients.is_handing_over and not is_preferred(clients):
+        if shards.local.role == ACTIVE:
+            await shards.announcer.announce(names_another, "the new primary")
+        if config.server.redis_cluster_port:
+            await asyncio.sleep(IN_FLIGHT_S)
+    clients.is_handing_over = False
 
 
 def redirect(session: Session, command: Command, arguments: Sequence[bytes]) -> None:

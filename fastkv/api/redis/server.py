@@ -21,6 +21,7 @@ from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis import master, planned_failover
+from fastkv.api.redis.agreement import is_uninformed, wait_until_informed
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
@@ -28,11 +29,11 @@ from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
+from fastkv.api.redis.moved_slots import SlotFollower
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
 from fastkv.api.redis.shard import list_endpoints
-from fastkv.api.redis.slots import SlotFollower
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
@@ -98,7 +99,8 @@ class RedisServer:
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         service.shards.local.list_nodes = partial(list_endpoints, self._clients)
-        service.shards.on_change.append(SlotFollower(self._clients))
+        self._slot_follower = SlotFollower(self._clients)
+        service.shards.on_change.append(self._slot_follower)
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
         node.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
@@ -143,12 +145,19 @@ class RedisServer:
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node. The cluster port is left to `drain_cluster_port`."""
+        if not self._closing:
+            self._clients.is_handing_over = planned_failover.is_preferred(self._clients)
         self._closing = True
         self._clients.masters.is_stopping = True
         self.failover.check_soon()
         for port, listener in self._listeners.items():
             if port != self._config.server.redis_cluster_port:
                 listener.close()
+
+    async def hand_over(self) -> None:
+        """Wait until no node names this stopping one as the master or the primary."""
+        await self.failover.hand_over()
+        await planned_failover.hand_over(self._clients)
 
     def stop_reading(self) -> None:
         """Stop accepting commands, except on the cluster port."""
@@ -182,6 +191,7 @@ class RedisServer:
         self.stop_reading()
         self._close_cluster_port()
         self.failover.stop()
+        self._slot_follower.stop()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._config.limits.request_timeout_ms / 1000):
                 # Transports have no callback for an empty buffer.
@@ -346,6 +356,7 @@ class RedisServer:
         session, result = connection.session, None
         began_s, code = time.perf_counter(), "OK"       # the loop's clock counts whole milliseconds
         try:
+            await wait_until_informed(session, arguments[0])
             result = await dispatch(session, arguments, refusal)
             reply = encode(result, session.state.protocol)
             if isinstance(result, CommandError):
@@ -365,6 +376,7 @@ class RedisServer:
 
     def _on_report_changed(self) -> None:
         self._node.broadcast_status_soon()
+        self._service.shards.expire_description()
         self.failover.check_soon()
 
     def _disconnect(self, session: Session) -> None:
@@ -391,7 +403,7 @@ class RedisServer:
 
     def _prepare_next(self, session: Session) -> None:
         """Decide how the connection executes its next commands. A session command may have changed that."""
-        is_admitted = session.connection not in self.limit.reserve
+        is_admitted = session.connection not in self.limit.reserve and not is_uninformed(session)
         session.state.fast_path = session.choose_fast_path() if is_admitted else FastPath.OFF
         session.state.set_tracking(*session.tracking)
 

@@ -71,6 +71,10 @@ class ClientRegistry:
         self.pause = ClientPause(self.sessions.values())
         self.is_redirecting = False
         """Whether the node is stopping, and sends cluster clients to the primary; see `planned_failover`."""
+        self.is_handing_over = False
+        """Whether the node is stopping, but others may still send clients to it as their primary."""
+        self.may_spublish = asyncio.Event()
+        """Cleared while the subscribers of this shard's channels may still listen at the source of its split."""
         self.denials = DenialLog()
         self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.discovery import cluster_id, endpoints_of, peer_address, port_address
+from fastkv.api.redis.master import Topology
 from fastkv.api.redis.session import ClientRegistry
-from fastkv.config import HostPort
-from fastkv.node import NodeStatus
+from fastkv.config import HostPort, parse_host_port
 from fastkv.service.node_service import NodeService
 from fastkv.shard_map import ALL_SLOTS, Endpoints, missing_slots
 
@@ -41,16 +41,19 @@ class Shard(NamedTuple):
         return [node for node in self.nodes if node != self.primary]
 
 
-def _online_members(service: NodeService, status: NodeStatus) -> set[str]:
+def _online_members(service: NodeService, topology: Topology) -> set[str]:
     """Return the members that cluster clients should use, or none if this node is cut off.
 
     They need no leader. Clients ask during the election that follows a failure, and would
     forget the nodes that are missing then, or give up.
     """
+    status = topology.status
     voters, members = status.membership.voters, (member.node_id for member in status.membership.members)
     reachable = {name for name in members if name == status.node_id or service.peers.is_responsive(name)}
     if not status.leader and 2 * len(reachable.intersection(voters)) <= len(voters):
         return set()
+    if topology.master is not None and topology.is_master_reached:      # one missing link must not change the primary
+        reachable.add(topology.master.node_id)
     if status.alarm:
         reachable.discard(status.node_id)
     exhausted = {name for name, peer in status.peers.items() if peer.disk_state >= DiskState.DISK_EXHAUSTED}
@@ -67,7 +70,7 @@ def describe_shard(clients: ClientRegistry) -> Shard:
     """
     config, topology = clients.service.config, clients.masters.update()
     status = topology.status
-    online, nodes = _online_members(clients.service, status), {}
+    online, nodes = _online_members(clients.service, topology), {}
     for name, member in topology.nodes.items():
         if (address := port_address(config, status, name, "redis_cluster")) is not None:
             port = peer_address(config, status, name).port
@@ -86,10 +89,23 @@ def describe_shard(clients: ClientRegistry) -> Shard:
     return Shard(list(dict.fromkeys(nodes.values())), next(candidates, None), epoch, owned)
 
 
+def last_primary(clients: ClientRegistry, own: Shard) -> ShardNode:
+    """Return the primary that other nodes name for this shard, while this node is cut off or has no majority."""
+    name, topology = clients.service.config.cluster.name, clients.service.shards.topology
+    polled = [shard for each in topology.current.values() for shard in each.shards]
+    for member in [shard.nodes[0] for shard in polled if shard.name == name and shard.nodes]:
+        if (address := parse_host_port(member.redis)) and (peer := parse_host_port(member.raft)):
+            return ShardNode(cluster_id(name, member.node_id), address, peer.port, 0, is_online=False)
+    master = clients.masters.report.master
+    return next((node for node in own.nodes if master and node.id == cluster_id(name, master.node_id)), own.nodes[0])
+
+
 def list_endpoints(clients: ClientRegistry) -> dict[Endpoints, bool]:
     """Return the members for the other shards, the primary first, and whether each is online."""
     config, status, primary = clients.service.config, clients.service.status(), describe_shard(clients).primary
-    online, found = _online_members(clients.service, status), {}
+    online, found = _online_members(clients.service, clients.masters.update()), {}
+    if clients.masters.is_starting:     # the other shards then ask another node
+        online.clear()
     for member in status.membership.members:
         found[endpoints_of(config, status, member)] = member.node_id in online
 

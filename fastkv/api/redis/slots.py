@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from fastkv._core.codes import Status
 from fastkv._core.redis.errors import CROSS_SLOT
-from fastkv.api.redis.messaging.pubsub_registry import SHARD_CHANNEL
 from fastkv.api.redis.replies import CommandError
 from fastkv.shard_map import slot_of
 
 if TYPE_CHECKING:
-    from fastkv.api.redis.session import ClientRegistry, Session
+    from fastkv.api.redis.session import Session
 
 
 def check_slot(session: Session, names: Iterable[bytes]) -> None:
@@ -26,22 +26,8 @@ def check_slot(session: Session, names: Iterable[bytes]) -> None:
             raise CommandError(session.service.shards.redis_error(slot).decode(), "MOVED")
 
 
-class SlotFollower:
-    """Tells clients when slots have moved, because this node will not see those keys change."""
-
-    def __init__(self, clients: ClientRegistry) -> None:
-        self._clients, self._local = clients, clients.service.shards.local
-        self._revision = self._local.slots.revision if self._local.slots else 0
-
-    def __call__(self) -> None:
-        """Invalidate all caches, and end the subscriptions to moved shard channels."""
-        clients, slots = self._clients, self._local.slots
-        if slots is None or slots.revision == self._revision:
-            return
-        self._revision = slots.revision
-        clients.invalidations.reset()
-        clients.invalidations.send()
-        for subscriber in [session.subscriber for session in clients.sessions.values()]:
-            for name in [name for name in subscriber.names[SHARD_CHANNEL] if not slots.serves(name)]:
-                subscriber.unsubscribe(name, SHARD_CHANNEL)
-                subscriber.send(b"sunsubscribe", name, len(subscriber.names[SHARD_CHANNEL]))
+async def wait_for_subscribers(session: Session) -> None:
+    """Hold a message for a shard channel while a split moves the subscribers here. Raise CommandError on a timeout."""
+    if not session.clients.may_spublish.is_set():
+        async with session.timeout(Status.TIMEOUT):
+            await session.clients.may_spublish.wait()

@@ -16,10 +16,12 @@ class WatchedKeys:
         """The cluster's revision at each key's WATCH. None while that has failed; the client may repeat it."""
         self.is_incomplete = False
         """Whether a WATCH has failed whose keys are not recorded."""
+        self.is_redirected = False
+        """Whether the last WATCH was sent on to the primary."""
         self._nbytes = 0
 
     def __bool__(self) -> bool:
-        return bool(self.revisions) or self.is_incomplete
+        return bool(self.revisions) or self.is_incomplete or self.is_redirected
 
     @property
     def has_failed(self) -> bool:

@@ -3,6 +3,7 @@
 * `service`: assembles the rest, and answers SHARD requests
 * `local`: this cluster's record, description and log
 * `remote`: the polls and messages for one other shard; `topology`: what they add up to
+* `announcer`: makes all nodes learn a change now, and waits for them
 * `changes`: the operator's changes of the record
 * `standby`: replays the source's log, and takes the slots over
 * `duties`: what the leader does without a request; `sweep`: deletes the keys of other shards

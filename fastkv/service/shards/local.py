@@ -37,6 +37,8 @@ class LocalShard:
         self.name, self.node, self.table = name, node, table
         self.list_nodes: Callable[[], dict[Endpoints, bool]] = dict
         """Returns the members, the Redis primary first, and whether each is online."""
+        self.is_unsubscribing = False
+        """Whether this node's subscribers of moved shard channels have yet to reach their new shard."""
 
     @property
     def slots(self) -> Slots | None:

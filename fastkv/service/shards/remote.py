@@ -47,6 +47,9 @@ class RemoteShard:
         self._messages: deque[bytes] = deque()
         self._has_messages = asyncio.Event()
         self.queued_bytes = 0
+        self.is_polled = False
+        """Whether the shard has answered a poll, or has had the chance."""
+        self._is_due = asyncio.Event()
         self._is_unavailable = False
 
     @property
@@ -79,6 +82,7 @@ class RemoteShard:
     async def _poll(self) -> None:
         while True:
             was_responding = self.is_responding
+            self._is_due.clear()
             try:
                 self._accept(await self.link.request(Ask.DESCRIPTION, self._own_claim()))
                 self._failure, self._responded_at = "", time.monotonic()
@@ -87,7 +91,14 @@ class RemoteShard:
                 self._is_unavailable = isinstance(error, Unavailable)
                 self.link.close()
             if self.is_responding or not was_responding:       # a first failure may concern only one node
-                await asyncio.sleep(POLL_S)
+                self.is_polled = True
+                timer = asyncio.get_running_loop().call_later(POLL_S, self.poll_now)
+                await self._is_due.wait()
+                timer.cancel()
+
+    def poll_now(self) -> None:
+        """Poll without waiting for the interval."""
+        self._is_due.set()
 
     def _accept(self, body: bytes) -> None:
         if body == self._body:

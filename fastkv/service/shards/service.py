@@ -20,6 +20,7 @@ from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
 from fastkv.service.encoded import EncodedService
 from fastkv.service.principal import Caller
 from fastkv.service.redis_commands import RedisCommands
+from fastkv.service.shards.announcer import Announcer
 from fastkv.service.shards.changes import Changes, Request
 from fastkv.service.shards.conflicts import Conflicts
 from fastkv.service.shards.duties import Duties
@@ -61,6 +62,7 @@ class ShardService:
         self.topology = topology = Topology(local, connect, spawn, queue_bytes)
         self.users = SharedUsers(local, topology, connect, encoded.confirm)
         self.conflicts = Conflicts(local, topology)
+        self.announcer = Announcer(config.node_id, self.describe, topology, connect)
         self._reporter = NodeReporter(config, node, connect)
         self._changes = Changes(local, topology, self.users, connect)
         self._standby = Standby(local, topology, connect)
@@ -76,8 +78,12 @@ class ShardService:
         node.commands.engine.set_redirect(self.redis_error)
         self._follow_record()
 
-    def _follow_record(self) -> None:
+    def expire_description(self) -> None:
+        """Give the next poll a new description."""
         self._description_until = 0.0
+
+    def _follow_record(self) -> None:
+        self.expire_description()
         self.topology.update()
         if self._task is None and self.local.slots is not None:
             self._task = self._spawn(self._run())
@@ -140,6 +146,7 @@ class ShardService:
             requires_auth=self._node.guard.auth_required,
             responding=tuple(self.topology.current),
             conflicting=self.conflicts.witnessed,
+            is_unsubscribing=local.is_unsubscribing,
         )
 
     def summarize(self) -> list[dict[str, Any]]:
@@ -258,7 +265,7 @@ class ShardService:
     def _answer(self, caller: Caller, ask: Ask, body: bytes) -> tuple[int, bytes]:
         if ask in (Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION):
             if body and self._is_shard(caller):
-                self.topology.note_caller(body)
+                self.topology.note_caller(body, has_news=ask == Ask.CURRENT_DESCRIPTION)
             return Status.OK, self._cached_description(refresh=ask == Ask.CURRENT_DESCRIPTION)
         if not caller.has_permission("backup"):
             return Status.PERMISSION_DENIED, admin_denied(caller, "backup")

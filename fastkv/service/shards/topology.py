@@ -48,7 +48,9 @@ class Topology:
         record = slots.record
         polled = [each.description for each in self.remotes.values() if each.description is not None]
         claims = [each.cluster for each in polled if each.role == ACTIVE]
-        claims += [*record.others, record.own, *(shard for each in polled for shard in each.shards), *self.callers]
+        claims += [*record.others, record.own, *(shard for each in polled for shard in each.shards)]
+        # A source's claim after a release would leave slots without an owner. Its next description has both shards.
+        claims += [each for each in self.callers if not self._answers_polls(each)]
         taken = 0 if slots.is_standby else record.own.slots
         self._own_claim = encode_claim(record.deployment, record.own) if taken else b""
         self.others = resolve([each for each in claims if each.name != self._local.name], taken)[: 2 * MAX_SHARDS]
@@ -57,24 +59,38 @@ class Topology:
         for shard in self.others:
             if shard.name not in self.remotes:
                 link = self._connect(shard.name, shard.addresses)
-                remote = RemoteShard(link, record.deployment, self._current_claim, self.update)
+                remote = RemoteShard(link, record.deployment, self.current_claim, self.update)
                 self.remotes[shard.name], self._tasks[shard.name] = remote, self._spawn(remote.run(self._count_lost))
             self.remotes[shard.name].link.addresses = self.addresses_of(shard.name)
 
-    def note_caller(self, encoded: bytes) -> None:
+    def _answers_polls(self, claim: Shard) -> bool:
+        remote = self.remotes.get(claim.name)
+        found = None if remote is None else remote.current
+        return found is not None and not set(found.cluster.addresses).isdisjoint(claim.addresses)
+
+    def note_caller(self, encoded: bytes, *, has_news: bool = False) -> None:
         """Learn from a poll, which may come from a shard that was split off while this one was down.
 
-        Raises ValueError if the claim is invalid.
+        With `has_news`, poll the caller's shard immediately. Raises ValueError if the claim is invalid.
         """
         now, slots = time.monotonic(), self._local.slots
         if encoded in self._callers:
-            self._callers[encoded] = self._callers[encoded][0], now + CALLER_TTL_S
-            return
-        deployment, claim = decode_claim(encoded)
-        self._callers = {key: each for key, each in self._callers.items() if each[1] > now}
-        if slots is not None and slots.record.deployment == deployment and len(self._callers) < MAX_CALLERS:
+            claim = self._callers[encoded][0]
+            self._callers[encoded] = claim, now + CALLER_TTL_S
+        else:
+            deployment, claim = decode_claim(encoded)
+            self._callers = {key: each for key, each in self._callers.items() if each[1] > now}
+            if slots is None or slots.record.deployment != deployment or len(self._callers) >= MAX_CALLERS:
+                return
             self._callers[encoded] = claim, now + CALLER_TTL_S
             self.update()
+        if has_news and claim.name in self.remotes:
+            self.remotes[claim.name].poll_now()
+
+    @property
+    def has_polled(self) -> bool:
+        """Whether each other shard has had the chance to correct the record, whose primaries are outdated."""
+        return all(remote.is_polled for remote in self.remotes.values())
 
     @property
     def callers(self) -> list[Shard]:
@@ -88,7 +104,7 @@ class Topology:
         claims = [each for each in (*self.others, *recorded) if each.name == name]
         return list(dict.fromkeys(address for each in claims for address in each.addresses))
 
-    def _current_claim(self) -> bytes:
+    def current_claim(self) -> bytes:
         """Return this shard's claim. A node without a leader sends none, because it may have missed a split."""
         return self._own_claim if self._local.node.leader else b""
 

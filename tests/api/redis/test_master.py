@@ -25,6 +25,8 @@ class Nodes:
     def __init__(self) -> None:
         self.now = 0.0
         self.unlinked: set[str] = set()
+        self.broken: set[tuple[str, str]] = set()
+        """Single links, from the first node to the second."""
         self.silent: set[str] = set()
         self.old_release: set[str] = set()
         self.statuses = {name: replace(LEADING, node_id=name) for name in NODES}
@@ -32,7 +34,10 @@ class Nodes:
         assert self.masters_after(1) == {FIRST}
 
     def start(self, name: str) -> MasterTracker:
-        peers = SimpleNamespace(has_link=lambda peer: self.unlinked.isdisjoint((name, peer)))
+        def has_link(peer: str) -> bool:
+            return self.unlinked.isdisjoint((name, peer)) and (name, peer) not in self.broken
+
+        peers = SimpleNamespace(has_link=has_link, is_responsive=has_link)
         service = SimpleNamespace(config=NodeConfig(), peers=peers, status=lambda: self._status_of(name))
         return MasterTracker(service, lambda: self.now)
 
@@ -104,6 +109,37 @@ def test_a_node_distrusts_what_it_knew_before_a_pause(nodes: Nodes) -> None:
     assert nodes.view(FIRST).is_settled
     nodes.now += 5
     assert not nodes.view(FIRST).is_settled
+
+
+def test_a_new_master_is_named_only_when_the_peers_know_it(nodes: Nodes) -> None:
+    nodes.trackers[FIRST].is_stopping = True
+    nodes.view(FIRST)
+    for name in THIRD, SECOND:
+        view = nodes.view(name)
+        assert (view.master.node_id, view.is_agreed, view.is_settled) == (THIRD, False, False)
+    assert all(nodes.view(name).is_settled for name in NODES)
+
+
+def test_a_node_without_a_link_to_the_master_relies_on_its_peers(nodes: Nodes) -> None:
+    nodes.broken.add((SECOND, FIRST))
+    assert nodes.masters_after(1) == {FIRST}
+    assert nodes.view(SECOND).is_master_reached
+    nodes.broken.add((THIRD, FIRST))
+    nodes.view(THIRD)
+    assert not nodes.view(SECOND).is_master_reached
+
+
+@pytest.mark.parametrize("peer", [FIRST, THIRD], ids=["master", "leader"])
+@pytest.mark.parametrize("is_repaired", [True, False])
+def test_a_restarted_node_waits_for_its_links_but_not_forever(nodes: Nodes, peer: str, is_repaired: bool) -> None:
+    nodes.broken.add((SECOND, peer))
+    restarted = nodes.trackers[SECOND] = nodes.start(SECOND)
+    nodes.masters_after(1)
+    assert restarted.is_starting
+    if is_repaired:
+        nodes.broken.clear()
+    nodes.masters_after(0.05 if is_repaired else restarted.start_s)
+    assert not restarted.is_starting
 
 
 def switches(old: Topology, new: Topology) -> list[str]:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import Status
+from fastkv.api.redis.agreement import wait_for_agreement
 from fastkv.api.redis.command_table import Command, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.discovery import cluster_id
@@ -19,7 +20,7 @@ from fastkv.api.redis.other_shards import describe_others
 from fastkv.api.redis.replies import OK, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session, SessionHandler
-from fastkv.api.redis.shard import Shard, ShardNode, describe_shard
+from fastkv.api.redis.shard import Shard, ShardNode, describe_shard, last_primary
 from fastkv.api.redis.slots import check_slot
 from fastkv.service.results import Page
 from fastkv.service.slices import pause
@@ -56,6 +57,20 @@ def redirect_to_primary(session: Session, key: bytes) -> None:
         raise CommandError(f"MOVED {slot_of(key)} {primary.address.host}:{primary.address.port}")
 
 
+async def redirect_watch(session: Session, key: bytes) -> None:
+    """Raise MOVED unless this node is the key's primary, or other nodes may still name it.
+
+    A client that has lost its primary picks a node for each command, so its EXEC could miss a WATCH on a replica.
+    go-redis reuses the connection without UNWATCH, so a redirect must not fail a later transaction on the primary.
+    """
+    check_slot(session, [key])
+    if other_primary(session) is not None and not session.clients.is_handing_over:
+        session.watched.is_redirected = True
+        await wait_for_agreement(session)
+        redirect_to_primary(session, key)
+    session.watched.is_redirected = False
+
+
 def _require_primary(shard: Shard) -> ShardNode:
     if shard.primary is None:
         raise CommandError(NO_PRIMARY, "NO_LEADER")
@@ -66,9 +81,8 @@ def _all_shards(session: Session) -> list[Shard]:
     """Return the shards in slot order. Among several, this one keeps a primary even if it cannot serve."""
     own, others = describe_shard(session.clients), describe_others(session.service)
     if others and own.primary is None and own.nodes:
-        itself = next((node for node in own.nodes if node.id == _own_id(session)), own.nodes[0])
-        primary = itself._replace(is_online=True)
-        own = own._replace(primary=primary, nodes=[primary if node is itself else node for node in own.nodes])
+        primary = last_primary(session.clients, own)._replace(is_online=True)
+        own = own._replace(primary=primary, nodes=[primary, *(node for node in own.nodes if node.id != primary.id)])
     return sorted([own, *others], key=lambda shard: shard.slots & -shard.slots)
 
 
@@ -268,6 +282,7 @@ def _on_cluster_port(name: str, arity: int, handler: SessionHandler) -> Command:
             raise CommandError(DISABLED)
         if name in ("cluster|slots", "cluster|shards", "cluster|nodes"):
             session.service.trial.note_slot_reader(session.info.host)
+            await wait_for_agreement(session)
         return await handler(session, arguments)
 
     run.__doc__ = handler.__doc__

@@ -29,13 +29,14 @@ from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import Command, find, with_session
 from fastkv.api.redis.commands import tracking
-from fastkv.api.redis.commands.cluster import redirect_to_primary
+from fastkv.api.redis.commands.cluster import other_primary, redirect_watch
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.slots import wait_for_subscribers
 from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.slices import SMALL_STEPS, pause
@@ -139,13 +140,12 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     session.watched.is_incomplete |= session.state.db_unknown
     db = session.require_db()
+    await redirect_watch(session, arguments[0])
     if not session.watched.add(db, arguments):
         raise CommandError(
             f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
             f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
         )
-    # A cluster client that has lost its primary picks a node for each command, so EXEC could miss this WATCH.
-    redirect_to_primary(session, arguments[0])
     reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db)))
     session.watched.confirm(db, arguments, int(reply[1:]))
     return OK
@@ -169,7 +169,7 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
         raise aborted(error) from None
     finally:
         session.reset_transaction()
-    if has_failed or watched.has_failed:
+    if has_failed or watched.has_failed or (watched.is_redirected and other_primary(session) is not None):
         raise CommandError(DISCARDED.decode())
     steps, distinct = list[Step](), dict[str, Command]()
     for arguments in commands:
@@ -192,6 +192,8 @@ async def _run(
     has_session_commands = any(step.on_session for step in steps)
     try:
         with session.shared_deadline():
+            if any(each.name == "spublish" for each in distinct):
+                await wait_for_subscribers(session)
             if has_session_commands:
                 await session.confirm_permissions()
                 if not has_script and any(each.publishes for each in distinct):

@@ -6,9 +6,8 @@ master or a replica. The master's name is the cluster name. `master` chooses it,
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.discovery import cluster_id, redis_address
@@ -24,21 +23,13 @@ NO_MASTER = "IDONTKNOW this node has no leader, so it does not know the master; 
 ELECTION_WAIT_S = 0.5
 """How long a query waits during an election or a change of the master, so that it gets the outcome."""
 FAILOVER_WAIT_S = 3.0
-POLL_S = 0.025
-
-
-async def _wait_until(session: Session, is_done: Callable[[Topology], bool], timeout_s: float) -> Topology:
-    for _ in range(round(timeout_s / POLL_S)):
-        if is_done(topology := session.clients.masters.update()):
-            return topology
-        await asyncio.sleep(POLL_S)
-    return session.clients.masters.update()
 
 
 async def _settled_topology(session: Session) -> Topology:
     session.info.used_sentinel = True
-    may_wait = not session.command.in_exec and not session.clients.masters.is_out_of_service
-    return await _wait_until(session, lambda topology: topology.is_settled, ELECTION_WAIT_S if may_wait else 0)
+    tracker = session.clients.masters
+    may_wait = not session.command.in_exec and not tracker.is_out_of_service
+    return await tracker.wait_until(lambda topology: topology.is_settled, ELECTION_WAIT_S if may_wait else 0)
 
 
 def _check_name(session: Session, name: bytes) -> None:
@@ -168,7 +159,7 @@ async def fail_over(session: Session, arguments: Sequence[bytes]) -> Reply:
     log.info("the client at %s requests a master other than %s", session.info.peer, old.node_id)
     tracker.rejected_epoch = old.epoch
     try:
-        topology = await _wait_until(session, has_switched, FAILOVER_WAIT_S)
+        topology = await tracker.wait_until(has_switched, FAILOVER_WAIT_S)
     finally:
         tracker.rejected_epoch = 0
     if not has_switched(topology):

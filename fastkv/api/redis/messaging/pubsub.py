@@ -31,7 +31,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.slots import check_slot
+from fastkv.api.redis.slots import check_slot, wait_for_subscribers
 from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
@@ -82,6 +82,8 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SPUBLISH channel message: send a message to a shard channel on all nodes. Return the number of receivers."""
     await session.require_version(SHARD_CHANNEL_MIN_VERSION, "SPUBLISH")
+    if not session.command.in_exec:
+        await wait_for_subscribers(session)
     check_slot(session, arguments[:1])
     return await _publish(session, arguments[0], arguments[1], sharded=True)
 

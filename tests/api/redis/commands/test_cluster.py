@@ -78,6 +78,16 @@ def test_the_primary_is_the_master_or_else_the_leader(client: Client, view, lead
     assert b"cluster_state:ok" in client("cluster info")
 
 
+@pytest.mark.parametrize("first", ["ping", "watch other"])
+def test_a_redirected_watch_fails_a_transaction_only_on_a_replica(client: Client, view, first: str) -> None:
+    view("node-2")
+    assert str(client("watch key")).startswith("MOVED")
+    assert str([client(command) for command in ("multi", "incr n", "exec")][-1]).startswith("EXECABORT")
+    assert str(client("watch key")).startswith("MOVED")
+    view("node-1")
+    assert [client(command) for command in (first, "multi", "incr n", "exec")][-1] == [1]
+
+
 def test_a_node_that_is_cut_off_sends_clients_to_another(client: Client, view) -> None:
     view("", down=NAMES[1:])
     assert {str(client("cluster", name)) for name in ("slots", "shards", "nodes")} == {cluster.NO_PRIMARY}
