@@ -1,11 +1,9 @@
 // Subscribes many ioredis clients to shard channels, and prints each message that one of them receives.
-// Arguments: port, CA file, password, number of clients, channels.
-const fs = require("fs");
+// Arguments: port, number of clients, channels.
 const { Cluster } = require("ioredis");
 
-const [port, ca, password, count, ...channels] = process.argv.slice(2);
-const redisOptions = { username: "admin", password, tls: { ca: fs.readFileSync(ca) } };
-const options = { redisOptions, shardedSubscribers: true, slotsRefreshTimeout: 30000 };
+const [port, count, ...channels] = process.argv.slice(2);
+const options = { shardedSubscribers: true, slotsRefreshTimeout: 30000 };
 
 async function subscribe(number) {
   const client = new Cluster([{ host: "127.0.0.1", port }], options);

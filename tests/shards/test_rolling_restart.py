@@ -13,9 +13,10 @@ import pytest
 import redis
 from redis.exceptions import MovedError
 
+from tests.fixtures import checkouts
 from tests.framework.clients import redis_client
 from tests.framework.cluster import eventually
-from tests.shards.deployment import HIGH, LOW, Deployment, cluster_port
+from tests.shards.deployment import HIGH, LOW, Deployment, cluster_port, states
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -209,3 +210,31 @@ def test_all_nodes_name_one_primary(tmp_path, sizes, secure):
             assert len(observers.acknowledged) == 2 * len(observers.nodes)
             for key, count in observers.acknowledged.items():
                 assert count <= int(client.get(key)) <= count + observers.unknown[key]
+
+
+def test_a_node_without_a_majority_names_the_same_primary_as_other_shards(deployment):
+    a, (other,) = deployment.start(a=3, b=1)
+    connect = Observers(deployment.clusters).connect
+    with connect(cluster_port(other)) as witness:
+        assert [node.stop() for node in a] == [0, 0, 0]       # a killed node needs a leader to apply its record again
+        eventually(lambda: states(other)["a"] == "unreachable")
+        named = ask_slots(witness)
+    alone = next(node for node in a if cluster_port(node) not in named)
+    alone.start()
+    with connect(cluster_port(alone)) as client:
+        assert eventually(lambda: ask_slots(client), ignoring=redis.ConnectionError) == named
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.xdist_group("releases")
+def test_a_primary_waits_for_a_shard_of_the_previous_release(tmp_path):
+    previous = checkouts.build(checkouts.PREVIOUS)
+    with Deployment(tmp_path, settings=SETTINGS) as deployment:
+        a = deployment.add("a", 3)
+        b = deployment.add("b")
+        a.start()
+        checkouts.start(*b, previous)
+        b.wait_until_ready()
+        checkouts.run_python(previous, "-m", "fastkv", "shard", "init", a.endpoints, b.endpoints, "--timeout", "30")
+        deployment.wait_until_serving(a, b)
+        assert restart_all([a, b]).detours == []

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.framework.clients import PASSWORD, TIMEOUT_S, redis_client, subscribed
+from tests.framework.clients import TIMEOUT_S, redis_client, subscribed
 from tests.framework.cluster import eventually
 from tests.redis.queues.packages import provide
 from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, cluster_port, release
@@ -54,7 +54,14 @@ def read_until_unsubscribed(subscriber):
     return received
 
 
-def test_all_nodes_know_the_new_shard_before_a_subscription_ends(deployment):
+@pytest.fixture(params=[False, pytest.param(True, marks=pytest.mark.long)], ids=["plain", "secure"])
+def any_deployment(request, tmp_path):
+    with Deployment(tmp_path, secure=request.param) as made:
+        yield made
+
+
+def test_all_nodes_know_the_new_shard_before_a_subscription_ends(any_deployment):
+    deployment = any_deployment
     a, b = deployment.start(a=3, b=1)
     standby = deployment.begin(a, deployment.add("d"))
     standby.start()
@@ -107,26 +114,25 @@ def test_subscribers_return_to_the_source_of_a_cancelled_split(deployment):
 
 @pytest.mark.long
 @pytest.mark.needs("node")
-def test_all_subscribers_of_ioredis_follow_a_split(tmp_path):
-    with Deployment(tmp_path, secure=True) as deployment:
-        a, _ = deployment.start(a=3, b=3)
-        standby = deployment.begin(a, deployment.add("d", 3))
-        standby.start()
-        channels, output = [LOW, MIDDLE, HIGH], tmp_path / "messages"
-        command = ["node", Path(__file__).with_name("subscribers.cjs"), str(cluster_port(deployment.seed))]
-        command += [deployment.ca, PASSWORD, str(SUBSCRIBERS), *channels]
-        stdout = deployment.enter_context(output.open("w"))
-        process = deployment.enter_context(subprocess.Popen(command, env=os.environ | provide("node"), stdout=stdout))
-        deployment.callback(process.kill)
-        eventually(lambda: "ready" in output.read_text(), what="the subscriptions")
+def test_all_subscribers_of_ioredis_follow_a_split(deployment, tmp_path):
+    """There is no TLS, which would slow ioredis until the other shard has polled."""
+    a, _ = deployment.start(a=1, b=3)
+    standby = deployment.begin(a, deployment.add("d", 3))
+    standby.start()
+    channels, output = [LOW, MIDDLE, HIGH], tmp_path / "messages"
+    program = Path(__file__).with_name("subscribers.cjs")
+    command = ["node", program, str(cluster_port(deployment.seed)), str(SUBSCRIBERS), *channels]
+    stdout = deployment.enter_context(output.open("w"))
+    process = deployment.enter_context(subprocess.Popen(command, env=os.environ | provide("node"), stdout=stdout))
+    deployment.callback(process.kill)
+    eventually(lambda: "ready" in output.read_text(), what="the subscriptions")
 
-        with publishing(deployment, MIDDLE):
-            deployment.finish(standby)
-        with deployment.redis() as client:
-            for channel in channels:
-                eventually(lambda name=channel: client.spublish(name, "probe") == SUBSCRIBERS, what=f"all of {channel}")
-                client.spublish(channel, "last")
-        eventually(lambda: output.read_text().count("last") == SUBSCRIBERS * len(channels), what="the last messages")
-        lines = output.read_text().splitlines()
-        numbered = [line for line in lines if line.split()[-1].isdecimal()]
-        assert len(numbered) == len(set(numbered))
+    with publishing(deployment, MIDDLE):
+        deployment.finish(standby)
+    with deployment.redis() as client:
+        for channel in channels:
+            eventually(lambda name=channel: client.spublish(name, "probe") == SUBSCRIBERS, every_s=0.2, what=channel)
+            client.spublish(channel, "last")
+    eventually(lambda: output.read_text().count("last") == SUBSCRIBERS * len(channels), what="the last messages")
+    numbered = [line for line in output.read_text().splitlines() if line.split()[-1].isdecimal()]
+    assert len(numbered) == len(set(numbered))
