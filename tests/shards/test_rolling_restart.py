@@ -169,27 +169,42 @@ def check_answers(answers, cluster, restarted, exited_at):
         assert [each for each in own if each.primary == old and each.asked_at > switched_at] == []
 
 
+def restart(node, observers, clusters):
+    observers.answers.clear()
+    observers.wait_for_rounds()
+    assert node.stop() == 0
+    exited_at = time.monotonic()
+    node.start()
+    eventually(lambda: node.listens() and node.request("GET", "/readyz")[0] == 200, what="the restart")
+    observers.wait_for_rounds()
+    for cluster in clusters:
+        check_answers(list(observers.answers), cluster, cluster_port(node), exited_at)
+
+
+def primary_of(cluster, observers):
+    with observers.connect(cluster_port(cluster.leader())) as client:
+        primaries = ask_slots(client)
+    return next(node for node in cluster if cluster_port(node) in primaries)
+
+
 def restart_all(clusters):
     """Restart each node, and then each primary. Return the observers."""
     with Observers(clusters).running() as observers:
-
-        def restart(node):
-            observers.answers.clear()
-            observers.wait_for_rounds()
-            assert node.stop() == 0
-            exited_at = time.monotonic()
-            node.start()
-            eventually(lambda: node.listens() and node.request("GET", "/readyz")[0] == 200, what="the restart")
-            observers.wait_for_rounds()
-            for cluster in clusters:
-                check_answers(list(observers.answers), cluster, cluster_port(node), exited_at)
-
         for cluster in [each for each in clusters if len(each.nodes) > 1]:
             for node in cluster:
-                restart(node)
-            with observers.connect(cluster_port(node)) as client:
-                restart(next(each for each in cluster if cluster_port(each) in ask_slots(client)))
+                restart(node, observers, clusters)
+            restart(primary_of(cluster, observers), observers, clusters)
     return observers
+
+
+@pytest.mark.sample
+def test_a_restarted_primary_names_its_successor(tmp_path):
+    with Deployment(tmp_path, settings=SETTINGS) as deployment:
+        cluster = deployment.add("a", 3)
+        cluster.start()
+        with Observers([cluster]).running() as observers:
+            restart(primary_of(cluster, observers), observers, [cluster])
+        assert observers.detours == []
 
 
 @pytest.mark.parametrize(
