@@ -106,9 +106,15 @@ async def _fetch_member_statuses(endpoints: str, timeout_s: float) -> Statuses:
     results = await fetch_statuses(parse_endpoints(endpoints), timeout_s)
     if not (unlisted := _unlisted_members(results)):
         return results
-    found = await find_addresses(_cluster_name(results), unlisted)
-    addresses = [Address.parse(found.get(peer, peer)) for peer in unlisted]
-    return _merge(results, await fetch_statuses(addresses, timeout_s))
+    found = await find_addresses(_cluster_name(results), dict(unlisted.values()))
+    addresses = {name: found.get(member.peer, member.peer) for name, member in unlisted.items()}
+    others = await fetch_statuses([*map(Address.parse, addresses.values())], timeout_s)
+    for name, member in unlisted.items():
+        status = others[addresses[name]] if addresses[name] != member.peer else None
+        if isinstance(status, dict) and status["local_node_id"] != name:
+            del others[addresses[name]]
+            others[member.peer] = Unavailable(f"it does not answer, and {addresses[name]} leads to another node")
+    return _merge(results, others)
 
 
 def unreachable_ids(results: Statuses) -> dict[str, str]:
@@ -140,11 +146,11 @@ def _silent_members(results: Statuses) -> dict[str, _Member]:
     return silent
 
 
-def _unlisted_members(results: Statuses) -> dict[str, str]:
-    """Return the advertised address of each member that has not been queried, by its peer address."""
+def _unlisted_members(results: Statuses) -> dict[str, _Member]:
+    """Return the members that have not responded, and whose peer address has not been queried, by member ID."""
     queried = {*map(canonical_address, results)}
-    members = _silent_members(results).values()
-    return {each.peer: each.advertised for each in members if queried.isdisjoint(map(canonical_address, each))}
+    silent = _silent_members(results)
+    return {name: each for name, each in silent.items() if canonical_address(each.peer) not in queried}
 
 
 def _merge(results: Statuses, others: Statuses) -> Statuses:

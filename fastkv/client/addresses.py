@@ -21,6 +21,11 @@ class Address(NamedTuple):
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
+    @property
+    def is_loopback(self) -> bool:
+        """Whether the host means the machine on which the address is used."""
+        return self.host.lower().removesuffix(".") in ("localhost", "::1") or self.host.startswith("127.")
+
     @classmethod
     def parse(cls, text: str) -> Address:
         """Parse `host:port`. Raises ValueError if the text is invalid.

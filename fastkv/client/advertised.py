@@ -6,11 +6,35 @@ ones. The other kind remains as a fallback, because one deployment has clients o
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from fastkv.client.addresses import Address
 from fastkv.shard_map import Shard
+
+
+class Location(NamedTuple):
+    """Where a client is, as far as its endpoints show."""
+
+    is_inside: bool
+    """Whether it is on the nodes' own network."""
+    is_local: bool
+    """Whether it may be on the nodes' machine. If not, an advertised `localhost` could lead to an unrelated cluster."""
+
+    @classmethod
+    def of(cls, endpoints: Collection[Address], peers: Iterable[str]) -> Location:
+        """Locate a client by its endpoints and the nodes' peer addresses."""
+        return cls(
+            is_inside=any(Address.parse(peer) in endpoints for peer in peers),
+            is_local=any(address.is_loopback for address in endpoints),
+        )
+
+    def addresses(self, peer: str, advertised: str) -> list[Address]:
+        """Return a node's distinct addresses, the preferred one first. Raise ValueError if one is invalid."""
+        if not advertised or (Address.parse(advertised).is_loopback and not self.is_local):
+            return [Address.parse(peer)]
+        texts = (peer, advertised) if self.is_inside else (advertised, peer)
+        return list(dict.fromkeys(map(Address.parse, texts)))
 
 
 class ShardAddresses(NamedTuple):
@@ -21,24 +45,18 @@ class ShardAddresses(NamedTuple):
     """These may be unreachable from here, or lead to another shard."""
 
 
-def node_addresses(peer: str, advertised: str, *, is_inside: bool) -> list[Address]:
-    """Return a node's distinct addresses, the preferred one first. Raise ValueError if one is invalid."""
-    texts = (peer, advertised) if is_inside else (advertised, peer)
-    return list(dict.fromkeys(Address.parse(text) for text in texts if text))
-
-
 def shard_addresses(
     shards: Sequence[Shard], endpoints: Sequence[Address], reached: Mapping[Address, str]
 ) -> dict[str, ShardAddresses]:
     """Return the ways to each shard by name, given the client's endpoints and the cluster that each has led to."""
-    peers = {Address.parse(node.raft) for shard in shards for node in shard.nodes}
-    advertised = {Address.parse(node.binary) for shard in shards for node in shard.nodes if node.binary}
-    is_inside = not peers.isdisjoint(endpoints)
+    all_nodes = [node for shard in shards for node in shard.nodes]
+    location = Location.of(endpoints, (node.raft for node in all_nodes))
+    listed = {address for node in all_nodes for address in location.addresses(node.raft, node.binary)}
     # A load balancer, a tunnel or a mapped port may be the only way to a shard.
-    aliases = [address for address in endpoints if address not in peers | advertised]
+    aliases = [address for address in endpoints if address not in listed]
     found = {}
     for shard in shards:
-        nodes = [node_addresses(node.raft, node.binary, is_inside=is_inside) for node in shard.nodes]
+        nodes = [location.addresses(node.raft, node.binary) for node in shard.nodes]
         preferred = [addresses[0] for addresses in nodes]
         fallbacks = [address for addresses in nodes for address in addresses[1:]] + aliases
         if working := [address for address in aliases if reached.get(address) == shard.name]:

@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from fastkv.client.addresses import Address
-from fastkv.client.advertised import node_addresses
+from fastkv.client.advertised import Location
 from fastkv.client.backoff import Backoff
 from fastkv.client.concurrency_limit import ConcurrencyLimiter, Slot
 from fastkv.client.connection import Connection, Reply
@@ -63,6 +63,15 @@ _LEADER_SEARCH_CAP_S = 5.0
 _PROBE_READ = encode_get(b"any")
 
 
+class KnownNode(NamedTuple):
+    """A node that a client may contact."""
+
+    node_id: str
+    """Empty if any node will do."""
+    addresses: list[Address]
+    """The preferred one first."""
+
+
 class Cluster:
     """Routes requests to a node that can serve them. Bound to one event loop."""
 
@@ -72,7 +81,7 @@ class Cluster:
         self.endpoints = list(endpoints)
         self.fallbacks: list[Address] = []
         """Addresses to try last, which may lead to another cluster."""
-        self._learned: list[list[Address]] = []  # each node's addresses from the last STATUS response
+        self._learned: list[KnownNode] = []  # from the last STATUS response
         self._learned_from = ""  # the name of their cluster: an address may be stale, or mean another node from here
         self._leader_address: Address | None = None
         self._avoided: Address | None = None  # the last node that failed or had no leader
@@ -354,14 +363,14 @@ class Cluster:
             except Unavailable:
                 continue        # a watcher waits through an outage
 
-    async def connected_to(self, node: Sequence[Address]) -> Connection:
+    async def connected_to(self, node: KnownNode) -> Connection:
         """Open a connection to one of `nodes`, which the caller must retire. Raises as `Connection.open` does."""
-        return await self._open_any(node, self._expected_cluster(node[0]))
+        return await self._open_node(node, self._expected_cluster(node.addresses[0]))
 
-    async def nodes(self) -> list[list[Address]]:
-        """Return the addresses of each node that this client may contact."""
+    async def nodes(self) -> list[KnownNode]:
+        """Return all nodes that this client may contact."""
         if not self._settings.follow_leader:
-            return [[address] for address in self.endpoints]
+            return [KnownNode("", [address]) for address in self.endpoints]
         return list(_parse_status(await self.request(Opcode.STATUS, b"", writes=False)).nodes.values())
 
     async def shards(self, timeout_s: float | None) -> list[Shard]:
@@ -419,8 +428,8 @@ class Cluster:
         known = [] if self._leader_address is None else [self._leader_address]
         known += self._rng.sample(self.endpoints, len(self.endpoints))
         nodes = self._rng.sample(self._learned, len(self._learned))
-        known += [addresses[0] for addresses in nodes]
-        known += [address for addresses in nodes for address in addresses[1:]]
+        known += [node.addresses[0] for node in nodes]
+        known += [address for node in nodes for address in node.addresses[1:]]
         known += self.fallbacks
         known.sort(key=lambda address: address == self._avoided)  # stable sort: the avoided node comes last
         return list(dict.fromkeys(known))
@@ -431,12 +440,20 @@ class Cluster:
     async def _open(self, address: Address, cluster: str) -> Connection:
         return self._owned(await self._dialer.open(address, cluster))
 
-    async def _open_any(self, node: Sequence[Address], cluster: str) -> Connection:
-        """Connect to any address of one node, or raise the error of the first."""
-        try:
-            return self._owned(await self._dialer.first(node, dict.fromkeys(node, cluster)))
-        except AllFailed as failed:
-            raise failed.errors[0] from None
+    async def _open_node(self, node: KnownNode, cluster: str) -> Connection:
+        """Connect to one particular node. Raise ConnectionRefusedError only if all its addresses refuse."""
+        errors: list[Exception] = []
+        for address in node.addresses:
+            try:
+                connection = await self._open(address, cluster)
+            except (OSError, WrongCluster) as error:
+                errors.append(error)
+                continue
+            if node.node_id in ("", connection.hello.node_id):
+                return connection
+            connection.retire()
+            errors.append(Unavailable(f"{address} leads to node {connection.hello.node_id!r}, not {node.node_id!r}"))
+        raise next((error for error in errors if not isinstance(error, ConnectionRefusedError)), errors[0])
 
     def _owned(self, connection: Connection) -> Connection:
         """Register the connection so that `close` closes it. Raises ClientClosed if the client is already closed."""
@@ -472,7 +489,7 @@ class Cluster:
 
     def _silent(self, connection: Connection) -> bool:
         """Abandon a node that has answered no request for too long. Return False if no other node is known."""
-        known = {*self.endpoints, *(addresses[0] for addresses in self._learned)}
+        known = {*self.endpoints, *(node.addresses[0] for node in self._learned)}
         if known <= {connection.address}:
             return False
         self._avoided = connection.address
@@ -518,7 +535,7 @@ class Cluster:
             self._on_leader = True
             self._leader_address = current.address
             return
-        connection = await self._open_any(nodes[leader_id], current.hello.cluster)
+        connection = await self._open_node(nodes[leader_id], current.hello.cluster)
         if connection.hello.leader_id == connection.hello.node_id:
             self._adopt(connection)
         else:
@@ -546,8 +563,7 @@ class Cluster:
 class _Status(NamedTuple):
     leader_id: str
     """Empty without a leader."""
-    nodes: dict[str, list[Address]]
-    """Each member's addresses by its ID, the preferred one first."""
+    nodes: dict[str, KnownNode]
     shards: list[Shard]
 
 
@@ -556,9 +572,9 @@ def _parse_status(reply: Reply) -> _Status:
         raise error_for(reply.status, reply.body.decode(errors="replace"))
     try:
         status = json.loads(reply.body)
-        is_inside = any(Address.parse(node["address"]) == reply.connection.address for node in status["nodes"].values())
+        location = Location.of([reply.connection.address], (node["address"] for node in status["nodes"].values()))
         nodes = {
-            name: node_addresses(node["address"], node.get("advertised_address", ""), is_inside=is_inside)
+            name: KnownNode(name, location.addresses(node["address"], node.get("advertised_address", "")))
             for name, node in status["nodes"].items()
         }
         shards = [Shard.from_json(each) for each in status.get("shards", ())]

@@ -8,8 +8,9 @@ import json
 import pytest
 
 import fastkv
+from fastkv.chaos.ports import free_ports
 from tests.framework.clients import TIMEOUT_S, binary_options, cli_environment
-from tests.framework.cluster import eventually
+from tests.framework.cluster import Cluster, eventually
 from tests.shards.deployment import HIGH, LOW, Deployment
 from tests.shards.outside import HAPROXY, Outside
 
@@ -151,3 +152,39 @@ def test_a_command_does_not_mistake_a_load_balancer_for_each_member(deployment, 
     result = outside.attempt("defrag", "--endpoints", balancer, "--timeout", 3, environment={})
     assert result.returncode != 0
     assert sum(node.endpoint in result.stderr for node in a) == 2
+    refusal = outside.attempt("shard", "init", balancer, environment={})
+    assert refusal.returncode != 0
+    assert "advertise an address for each node" in refusal.stderr
+
+
+@pytest.mark.long
+def test_a_command_covers_a_member_whose_advertised_address_leads_to_another(deployment):
+    """In a container, `localhost:9001` is its own node, and on the host the first one."""
+    first, second, third = a = deployment.add("a", 3)
+    first.environment["KV_BINARY_ADVERTISE_ADDRESS"] = endpoint = f"localhost:{second.raft_port}"
+    start(a)
+    eventually(lambda: "advertised_address" in second.status()["nodes"][first.node_id])
+
+    def states():
+        report = json.loads(deployment.attempt("cluster", "status", "--json", "--endpoints", endpoint).stdout)
+        return {node["id"]: node["state"] == "Unreachable" for node in report["nodes"]}
+
+    assert states() == {"node-1": False, "node-2": False, "node-3": False}
+    first.kill()
+    third.kill()
+    assert states() == {"node-1": True, "node-2": False, "node-3": True}
+
+
+@pytest.mark.long
+def test_a_shard_command_notices_a_namesake_at_the_peer_addresses(tmp_path, outside):
+    """Two namespaces of Kubernetes can have releases with the same name."""
+    (port, http_port), directories = free_ports(2), [tmp_path / "production", tmp_path / "staging"]
+    with Cluster(directories[0], 1, settings={"cluster": {"name": "a"}}, ports=[port, http_port]) as production:
+        mapped = outside.map(port)
+        outside.open()
+        production.start()
+        with Cluster(directories[1], 1, settings={"cluster": {"name": "a"}}, ports=[port, http_port]) as staging:
+            outside.call(staging.start)
+            result = outside.attempt("shard", "init", mapped, environment={})
+    assert result.returncode != 0
+    assert "another cluster named 'a'" in result.stderr

@@ -15,7 +15,7 @@ from fastkv.cli.client_factory import client_tls, credentials
 from fastkv.cli.import_export.sync_stream import SyncStream
 from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
-from fastkv.client.advertised import ShardAddresses, node_addresses, shard_addresses
+from fastkv.client.advertised import Location, ShardAddresses, shard_addresses
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
 from fastkv.shard_map import Shard
@@ -234,11 +234,9 @@ class RespClient:
 
     def _learn(self, status: dict[str, Any]) -> None:
         endpoints = parse_endpoints(self._endpoints)
-        is_inside = any(Address.parse(node["address"]) in endpoints for node in status["nodes"].values())
-        members = [
-            node_addresses(node["address"], node.get("advertised_address", ""), is_inside=is_inside)
-            for node in status["nodes"].values()
-        ]
+        nodes = status["nodes"].values()
+        location = Location.of(endpoints, (node["address"] for node in nodes))
+        members = [location.addresses(node["address"], node.get("advertised_address", "")) for node in nodes]
         shards = list(map(Shard.from_json, status.get("shards", ())))
         reached = dict.fromkeys(endpoints, status.get("cluster", ""))
         preferred = list(dict.fromkeys(endpoints + [addresses[0] for addresses in members]))

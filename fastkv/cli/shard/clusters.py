@@ -18,7 +18,7 @@ from fastkv.client.dialer import Dialer
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Opcode, Status
-from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported
+from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported, WrongCluster
 from fastkv.shard_map import Endpoints, Shard, resolve
 from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, encode_claim
 
@@ -42,6 +42,8 @@ class Clusters:
         self.connect = connect
         self._aliases: dict[str, str] = {}
         """The operator's address at which a node has answered, by its peer address."""
+        self._disks: dict[str, set[str]] = {}
+        """The disk IDs of that node's cluster, by the same key."""
         self._reachable: dict[str, str] = {}
         """The address that the command uses for a node, by its peer address."""
 
@@ -71,6 +73,12 @@ class Clusters:
             raise Unavailable(f"the node has not joined cluster {cluster.name!r} yet")
         async with await self.client(cluster, follow_leader=False) as kv:
             found = await kv._router.seed.describe(None)
+        for peer in cluster.addresses:
+            if found.disks and (expected := self._disks.get(peer)) and expected.isdisjoint(found.disks):
+                raise WrongCluster(
+                    f"from here, {self.endpoints_of(cluster)} is another cluster named {cluster.name!r} than the one "
+                    f"at {self._aliases[peer]}; run this command on that cluster's own network"
+                )
         await self.locate(found.cluster)        # its members may have changed
         return found
 
@@ -113,6 +121,7 @@ class Clusters:
         for node in found.cluster.nodes:
             if node.node_id == node_id and canonical_address(address) != canonical_address(node.raft):
                 self._aliases[node.raft] = address
+                self._disks[node.raft] = set(found.disks)
         return found
 
     async def identify(self, endpoints: str) -> Description:
@@ -171,7 +180,8 @@ class Clusters:
             except FastKVError as error:
                 return node.raft, error
             if address != node.raft and node_id != node.node_id:
-                return node.raft, Unavailable(f"{address} leads to {node_id}; {SHARED_ADDRESS}")
+                # To the callers, an error in the result would mean that the node may be down.
+                raise ChangeRefused(f"cannot reach {node.node_id} of {cluster.name!r} at {address}; {SHARED_ADDRESS}")
             return node.raft, answer
 
         await self.locate(cluster)
