@@ -352,7 +352,8 @@ def restore_all(operator: Operator) -> None:
     elif operator.errs(Mistake.RUNNING_NODES):
         for name in new:
             machines.start(name)
-        _create_shards_user(operator, new[0])
+        for name in new:        # release 0.5 overlooks a node that takes half a second to check the first password
+            _create_shards_user(operator, name)
     elif len(new) > 1 and operator.errs(Mistake.WRONG_ADDRESS):
         wrong = ("shard", "restore", directory, *configs[:-1], *configs[: operator.random.randint(0, 1)], *deploy)
     elif len(new) == 1 or not _misconfigure(operator, new[-1]):
