@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from fastkv.api.redis.server import RedisServer
-from fastkv.config import NodeConfig
+from fastkv.config import HostPort, NodeAddress, NodeConfig
 from fastkv.config.settings import ClusterSettings, Limits
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
@@ -175,7 +175,9 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     """Build the layers above a node. Call it on the process's event loop."""
     plan = process.world.plan
     limits = Limits(request_timeout_ms=4 * plan.patience * plan.election_us // MS, memory_bytes=1 << 30)
-    config = NodeConfig(process.node_id, ClusterSettings(name=process.world.name), limits=limits)
+    address = NodeAddress(HostPort(process.node_id, 9001), HostPort(process.node_id, 8081))
+    cluster = ClusterSettings(name=process.world.name, nodes={process.node_id: address})
+    config = NodeConfig(process.node_id, cluster, limits=limits)
     service = NodeService(config, process.node, StatusSources(), process.links, connect=partial(ShardLink, process))
     server = RedisServer(config, process.node, service)
     if Feature.SENTINELS in plan.features:

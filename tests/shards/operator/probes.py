@@ -1,4 +1,4 @@
-"""Asks one node over HTTP what it serves, and to whom. No redirect is followed."""
+"""Asks one node over HTTP what it serves, and to whom. Nothing is forwarded, and no redirect is followed."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from typing import Any
 from fastkv.chaos.node import NO_RESPONSE
 from tests.framework.clients import ADMIN, TIMEOUT_S, Login
 from tests.framework.cluster import Node
+from tests.shards.http_clients import REDIRECT
 from tests.shards.operator.model import KEYS
 
 STANDBY_TIMEOUT_S = 0.2
@@ -40,7 +41,7 @@ class Probe:
 
     def _request(self, method: str, path: str, body: str | None = None) -> tuple[int, Any]:
         try:
-            self._connection.request(method, path, body, ADMIN.headers)
+            self._connection.request(method, path, body, ADMIN.headers | REDIRECT)
             response = self._connection.getresponse()
             return response.status, json.loads(response.read())
         except NO_RESPONSE as error:
@@ -88,7 +89,7 @@ class Probe:
             return False        # a failed login would cost a quarter of a second
         with closing(self._connect()) as connection:
             try:
-                connection.request("GET", f"/kv/{key}", headers=login.headers)
+                connection.request("GET", f"/kv/{key}", headers=login.headers | REDIRECT)
                 status = connection.getresponse().status
             except NO_RESPONSE as error:
                 raise NoAnswerError(f"{self._name}: {error!r}") from None
