@@ -1234,7 +1234,7 @@ components:
       name: X-Fastkv-Redirect
       in: header
       description: Respond with 307 if the key belongs to another shard, instead of forwarding the request
-      schema: {type: boolean, default: false}
+      schema: {type: string, enum: ["true", "false"], default: "false"}
     MemberId:
       name: id
       in: path

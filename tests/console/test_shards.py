@@ -21,8 +21,9 @@ def test_the_table_of_shards(page, tmp_path):
         opened(page, first, "keys?key={a}there")
         page.until_text("#listing-note", "1 key on shard a")
         page.until_text("#value", "on the second")
-        second.put("{a}there", "changed there")
-        page.until_text("#value", "changed there")
+        for number in range(3):     # the first overview refreshes the value anyway
+            second.put("{a}there", f"change {number}")
+            page.until_text("#value", f"change {number}")
         page.click("[data-role=edit]")
         page.fill("#edited", "edited here")
         page.click("#value [type=submit]")

@@ -223,7 +223,8 @@ def test_the_owner_stops_waiting_when_the_client_leaves(shards, entry, path):
 def test_a_client_can_ask_for_the_redirect(entry):
     moved = fetch(entry, "PUT", f"/kv/{KEY}", "v", REDIRECT)
     assert (moved.status, moved.json["code"]) == (307, "MOVED")
-    assert fetch(entry, "PUT", f"/kv/{KEY}", "v", {"X-Fastkv-Redirect": "maybe"}).status == 400
+    for key in KEY, quote(MIDDLE):
+        assert fetch(entry, "PUT", f"/kv/{key}", "v", {"X-Fastkv-Redirect": "maybe"}).status == 400
     assert fetch(entry, "GET", f"/kv/{KEY}", None, {"X-Fastkv-Redirect": "false"}).status == 404
 
 

@@ -13,6 +13,7 @@ import time
 from fastkv.api.http.auth import AUTH_CHALLENGE
 from fastkv.api.http.cross_shard import identity_of
 from fastkv.api.http.long_poll import MAX_WAIT_S
+from fastkv.api.http.params import wants_redirect
 from fastkv.api.http.protocol import OUTPUT_HIGH_BYTES
 from fastkv.api.http.redirect import redirect
 from fastkv.api.http.request import Context, Request
@@ -32,7 +33,6 @@ from fastkv.errors import (
 from fastkv.wire.http import HttpPart, HttpRequest, Next
 from fastkv.wire.shards import moved_slot
 
-REDIRECT_HEADER = b"x-fastkv-redirect"
 RETRY_S = 0.1
 SLOW_OPS = frozenset({"scan", "delete_prefix"})
 """A scan may first wait for a frozen node that has its view, and a deletion may proceed key by key."""
@@ -46,10 +46,7 @@ FORWARDED_HEADERS = (
 def reroute(context: Context, request: Request, moved: HttpError) -> None:
     """Forward a request that this shard has refused with MOVED, or redirect it if the client prefers that."""
     slot = moved_slot(moved.message)
-    preference = request.headers.get(REDIRECT_HEADER, b"false").strip().lower()
-    if preference not in (b"true", b"false"):
-        request.fail(HttpError(400, "INVALID_PARAMETER", "invalid X-Fastkv-Redirect: must be true or false"))
-    elif slot is not None and preference == b"false":
+    if slot is not None and not wants_redirect(request.headers):
         Forwarding(context, request, slot, moved).start()
     elif request.streaming:
         end_watch(request, moved)

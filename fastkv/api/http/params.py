@@ -236,3 +236,11 @@ def etag_matches(value: bytes, revision: int) -> bool:
     """Return whether the `If-Match` or `If-None-Match` value of a read matches the revision (RFC 9110, 13.1)."""
     value = value.strip()
     return value == b"*" or b"%d" % revision in _ETAGS.findall(value)
+
+
+def wants_redirect(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether the client prefers status 307 for a key of another shard."""
+    value = headers.get(b"x-fastkv-redirect", b"false").strip()
+    if value not in (b"true", b"false"):
+        invalid(f"invalid X-Fastkv-Redirect {excerpt(value)!r}: must be true or false")
+    return value == b"true"

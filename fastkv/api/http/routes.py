@@ -22,6 +22,7 @@ from fastkv.api.http import (
     watch,
 )
 from fastkv.api.http.auth import authenticate
+from fastkv.api.http.params import wants_redirect
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.wire.shard_scope import Scope
@@ -169,6 +170,8 @@ def handle(context: Context, request: Request) -> None:
             request.shard = context.service.shards.name
         if not request.is_safe and b"origin" in request.headers:
             reject_cross_origin(request.headers)
+        if b"x-fastkv-redirect" in request.headers:
+            wants_redirect(request.headers)     # an invalid value must fail for the keys of this shard too
         if request.path in PROBES:
             handler(context, request)
             return
