@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from fastkv._core.codes import Status
+from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.session import Session
 
 ROLE_COMMANDS = frozenset({b"info", b"role"})
+CLOSED_WHILE_HELD = b"the connection is closing while this node is still starting; nothing was done"
 
 
 def is_uninformed(session: Session) -> bool:
@@ -15,16 +19,23 @@ def is_uninformed(session: Session) -> bool:
     return masters.is_starting or not session.service.shards.topology.has_polled
 
 
-async def wait_until_informed(session: Session, name: bytes) -> None:
-    """Hold a command at a node that has just started. On the cluster port, each may be answered with MOVED."""
+async def wait_until_informed(session: Session, name: bytes) -> CommandError | None:
+    """Hold a command at a node that has just started. On the cluster port, each may be answered with MOVED.
+
+    Return a refusal if the connection ends meanwhile. A client that has given up may have resent the command elsewhere.
+    """
     masters = session.clients.masters
 
     def must_wait() -> bool:
         lacks_role = masters.is_new and masters.report.master is None and name.lower() in ROLE_COMMANDS
         return lacks_role or is_uninformed(session)
 
-    if must_wait():
-        await masters.wait_until(lambda _: not must_wait() or not session.connection.may_wait, masters.start_s)
+    if not must_wait():
+        return None
+    await masters.wait_until(lambda _: not must_wait() or not session.connection.may_wait, masters.start_s)
+    if session.connection.may_wait or name.lower() in ROLE_COMMANDS:
+        return None
+    return error_for_status(Status.TIMEOUT, CLOSED_WHILE_HELD)
 
 
 async def wait_for_agreement(session: Session) -> None:

@@ -121,6 +121,12 @@ class Topology(NamedTuple):
         return [node for node in self.nodes.values() if node.node_id != master and not node.names_itself]
 
 
+class _Waiter(NamedTuple):
+    is_done: Callable[[Topology], bool]
+    deadline: float
+    result: asyncio.Future[Topology]
+
+
 class MasterTracker:
     """Follows the leader's choice of the master, and makes it while this node leads."""
 
@@ -137,6 +143,8 @@ class MasterTracker:
         self.stall_s = max(STALL_S, service.config.raft.election_timeout_ms / 1000)
         self.start_s = START_S + self.stall_s
         self._is_informed = False
+        self._waiters: list[_Waiter] = []
+        """A call of `_poll` is scheduled exactly while there are any."""
 
     @property
     def is_new(self) -> bool:
@@ -150,11 +158,24 @@ class MasterTracker:
 
     async def wait_until(self, is_done: Callable[[Topology], bool], timeout_s: float) -> Topology:
         """Update until the result meets a condition or the time is over, and return the last result."""
-        for _ in range(round(timeout_s / POLL_S)):
-            if is_done(topology := self.update()):
-                return topology
-            await asyncio.sleep(POLL_S)
-        return self.update()
+        if is_done(topology := self.update()) or timeout_s <= 0:
+            return topology
+        loop = asyncio.get_running_loop()
+        if not self._waiters:
+            loop.call_later(POLL_S, self._poll)
+        self._waiters.append(waiter := _Waiter(is_done, loop.time() + timeout_s, loop.create_future()))
+        return await waiter.result
+
+    def _poll(self) -> None:
+        """Update once for all waiters, because a node that has just started may hold thousands of clients."""
+        loop = asyncio.get_running_loop()
+        topology = self.update()
+        for waiter in self._waiters:
+            if not waiter.result.done() and (loop.time() >= waiter.deadline or waiter.is_done(topology)):
+                waiter.result.set_result(topology)
+        self._waiters = [waiter for waiter in self._waiters if not waiter.result.done()]
+        if self._waiters:
+            loop.call_later(POLL_S, self._poll)
 
     def update(self) -> Topology:
         """Take in the node's status and the peers' reports, and return the result."""

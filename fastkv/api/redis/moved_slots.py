@@ -12,11 +12,14 @@ from functools import partial
 from fastkv._core.state.shards.slots import Slots
 from fastkv.api.redis.messaging.pubsub_registry import SHARD_CHANNEL
 from fastkv.api.redis.session import ClientRegistry
+from fastkv.service.shards.announcer import WAIT_S
 from fastkv.shard_map import missing_slots, slot_of
 from fastkv.wire.shards import ACTIVE, Description
 
 RESUBSCRIBE_S = 0.5
 """How long subscribers have to reach the new shard before it publishes."""
+HOLD_S = WAIT_S + 3 * RESUBSCRIBE_S
+"""How long the new shard may hold SPUBLISH. It outlasts the source's wait for a node that never learns the move."""
 
 
 class SlotFollower:
@@ -85,10 +88,11 @@ class SlotFollower:
 
     async def _wait_for_subscribers(self, source: str) -> None:
         sources = [shard for shard in self._shards.topology.others if shard.name == source]
-        await self._shards.announcer.wait_for(
-            sources, lambda found: not found.is_unsubscribing, "the end of subscriptions to moved shard channels"
-        )
-        self._clients.may_spublish.set()
+        what = "the end of subscriptions to moved shard channels"
+        try:
+            await self._shards.announcer.wait_for(sources, lambda found: not found.is_unsubscribing, what, HOLD_S)
+        finally:
+            self._clients.may_spublish.set()
 
 
 def _knows_move(source: str, moved: int, found: Description) -> bool:

@@ -356,7 +356,7 @@ class RedisServer:
         session, result = connection.session, None
         began_s, code = time.perf_counter(), "OK"       # the loop's clock counts whole milliseconds
         try:
-            await wait_until_informed(session, arguments[0])
+            refusal = await wait_until_informed(session, arguments[0]) or refusal
             result = await dispatch(session, arguments, refusal)
             reply = encode(result, session.state.protocol)
             if isinstance(result, CommandError):

@@ -42,16 +42,16 @@ class Announcer:
         while not is_known(self._describe()) and (left_s := deadline - time.monotonic()) > 0:
             await self._topology.wait_for_news(left_s)
 
-    async def wait_for(self, shards: Iterable[Shard], condition: Condition, what: str) -> None:
-        """Wait until each node of these shards meets a condition or fails, for a few seconds at most."""
+    async def wait_for(self, shards: Iterable[Shard], condition: Condition, what: str, wait_s: float = WAIT_S) -> None:
+        """Wait until each node of these shards meets a condition or fails, for about `wait_s` at most."""
         nodes = [(shard.name, address) for shard in shards for address in shard.addresses]
-        results = await asyncio.gather(*(self._wait_for_node(name, address, condition) for name, address in nodes))
+        deadline = time.monotonic() + wait_s
+        results = await asyncio.gather(*(self._wait_for_node(*node, condition, deadline) for node in nodes))
         if problems := [problem for problem in results if problem]:
             log.info("%d of %d nodes have not confirmed %s: %s", len(problems), len(nodes), what, problems[0])
 
-    async def _wait_for_node(self, shard: str, address: str, condition: Condition) -> str:
+    async def _wait_for_node(self, shard: str, address: str, condition: Condition, deadline: float) -> str:
         """Return why the node does not meet the condition, or an empty string once it does."""
-        deadline = time.monotonic() + WAIT_S
         with closing(self._connect(shard, [address])) as link:
             while (left_s := deadline - time.monotonic()) > 0:
                 try:

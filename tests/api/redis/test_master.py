@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
@@ -145,6 +146,16 @@ def test_a_restarted_node_waits_for_its_links_but_not_forever(nodes: Nodes, peer
 def switches(old: Topology, new: Topology) -> list[str]:
     events = events_between(NodeConfig(), old, new, on_sentinel_port=False)
     return [text.split(maxsplit=1)[1] for channel, text in events if channel == SWITCH_MASTER]
+
+
+def test_waiters_share_their_updates(nodes: Nodes) -> None:
+    async def wait() -> None:
+        tracker, seen = nodes.trackers[FIRST], [[], []]
+        waits = [tracker.wait_until(lambda found, own=own: own.append(found) or len(own) == 3, 60) for own in seen]
+        await asyncio.gather(*waits)
+        assert [one is other for one, other in zip(*seen, strict=True)] == [False, True, True]
+
+    asyncio.run(wait())
 
 
 def test_a_removed_master_is_announced_with_its_address(nodes: Nodes) -> None:

@@ -50,6 +50,12 @@ def other_primary(session: Session) -> ShardNode | None:
     return primary if primary is not None and primary.id != _own_id(session) else None
 
 
+def is_primary(session: Session) -> bool:
+    """Return whether this node is its shard's primary. During an outage, none is."""
+    primary = describe_shard(session.clients).primary
+    return primary is not None and primary.id == _own_id(session)
+
+
 def redirect_to_primary(session: Session, key: bytes) -> None:
     """Raise MOVED on a replica. It makes a client send its next commands for this key to the same node."""
     check_slot(session, [key])

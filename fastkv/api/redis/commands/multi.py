@@ -29,7 +29,7 @@ from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import Command, find, with_session
 from fastkv.api.redis.commands import tracking
-from fastkv.api.redis.commands.cluster import other_primary, redirect_watch
+from fastkv.api.redis.commands.cluster import is_primary, redirect_watch
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
@@ -169,7 +169,7 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
         raise aborted(error) from None
     finally:
         session.reset_transaction()
-    if has_failed or watched.has_failed or (watched.is_redirected and other_primary(session) is not None):
+    if has_failed or watched.has_failed or (watched.is_redirected and not is_primary(session)):
         raise CommandError(DISCARDED.decode())
     steps, distinct = list[Step](), dict[str, Command]()
     for arguments in commands:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+import socket
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,7 +13,7 @@ import pytest
 
 from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.commands import cluster
-from fastkv.api.redis.master import REPORT_FIELD, Health, Master, Report
+from fastkv.api.redis.master import REPORT_FIELD, Health, Master, MasterTracker, Report
 from fastkv.chaos.ports import free_ports
 from fastkv.config import HostPort
 from fastkv.raft import Member, Membership
@@ -86,6 +87,23 @@ def test_a_redirected_watch_fails_a_transaction_only_on_a_replica(client: Client
     assert str(client("watch key")).startswith("MOVED")
     view("node-1")
     assert [client(command) for command in (first, "multi", "incr n", "exec")][-1] == [1]
+
+
+def test_a_redirected_watch_fails_a_transaction_on_a_node_without_a_primary(client: Client, view) -> None:
+    view("node-2")
+    assert str(client("watch key")).startswith("MOVED")
+    view("", down=NAMES[1:])
+    assert str([client(command) for command in ("multi", "incr n", "exec")][-1]).startswith("EXECABORT")
+
+
+def test_a_starting_node_drops_the_held_write_of_a_client_that_has_given_up(served, monkeypatch) -> None:
+    for name in "is_new", "is_starting":
+        monkeypatch.setattr(MasterTracker, name, True)
+    with socket.create_connection(("127.0.0.1", served.service.config.server.redis_cluster_port), 60) as stream:
+        stream.sendall(b"INCR n\r\n")
+        stream.shutdown(socket.SHUT_WR)
+        assert stream.recv(1000).endswith(b"nothing was done\r\n")
+    assert served.connect()("get n") is None
 
 
 def test_a_node_that_is_cut_off_sends_clients_to_another(client: Client, view) -> None:
