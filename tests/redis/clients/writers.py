@@ -77,10 +77,15 @@ def _prepare_command(library: Library, code: str, directory: Path) -> list[str |
 class Writer:
     """A process that writes until the `with` block ends."""
 
-    def __init__(self, name: str, code: str, directory: Path, *, recreate: bool = False) -> None:
-        """Start the client that `code` creates. With `recreate`, PHP and Python replace it after each error."""
+    def __init__(self, name: str, code: str, directory: Path, *, recreate: bool = False, tag: str = "") -> None:
+        """Start the client that `code` creates. With `recreate`, PHP and Python replace it after each error.
+
+        All keys begin with `tag`.
+        """
         library, directory = LIBRARIES[name], Path(tempfile.mkdtemp(prefix=f"{name}-", dir=directory))
-        self._description, self._prefix, self._log = f"{name}: {code}", f"{directory.name}:", directory / "errors.log"
+        self._description = f"{name}: {code}"
+        self._prefix = f"{tag}{directory.name}:"
+        self._log = directory / "errors.log"
         self.acknowledged: list[str] = []
         """The keys whose write succeeded."""
         self.acknowledged_at: list[float] = []
