@@ -149,6 +149,7 @@ class Pair:
     def kill_primary(self) -> None:
         """Kill b1, and call its successor b2. Redis needs a command, because one of two primaries is no majority."""
         self._kill("b1")
+        self._clusters["b"].leader()        # until the election ends, the nodes name a provisional primary
         if self._agreed_primary([self.fastkv["b2"], self.fastkv["b3"]]) is self.fastkv["b3"]:
             self.fastkv.update(b2=self.fastkv["b3"], b3=self.fastkv["b2"])
         self.redis["b2"]("CLUSTER FAILOVER TAKEOVER")
