@@ -63,6 +63,7 @@ def assert_each_increment(changes, total):
     assert [each.get("value", each) for each in islice(changes, total)] == [str(at + 1) for at in range(total)]
 
 
+@pytest.mark.sample("False")
 @pytest.mark.parametrize("secure", [False, True])
 def test_open_requests_follow_a_split(tmp_path, secure):
     with Deployment(tmp_path, secure=secure) as deployment, ExitStack() as stack:

@@ -136,6 +136,7 @@ def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
 async def _execute(session: Session, arguments: list[bytes], over_limit: CommandError | None) -> Reply:
     try:
         if over_limit is not None and arguments[0].lower() not in NEVER_LIMITED:
+            proxied.note_refusal(session, arguments)
             raise over_limit
         command = find(COMMANDS, arguments)
         session.state.last_command = command.name.encode()

@@ -47,6 +47,12 @@ def accept_login(session: Session, name: bytes) -> bytes:
     return name.removeprefix(LOGIN_PREFIX)
 
 
+def note_refusal(session: Session, arguments: Sequence[bytes]) -> None:
+    """End the connection if a limit has refused its login, which Envoy ignores and never repeats."""
+    if arguments[0].lower() in (b"auth", b"hello") and any(each.startswith(LOGIN_PREFIX) for each in arguments[1:4]):
+        session.command.is_last = True
+
+
 def check(session: Session, command: Command, arguments: Sequence[bytes]) -> None:
     """Raise CommandError if a proxy's connection may not execute or queue the command."""
     if session.info.proxy_stage is ProxyStage.AFTER_TRANSACTION:

@@ -56,3 +56,10 @@ def test_a_failed_login_makes_the_proxy_connect_again(secured: Served) -> None:
     client = secured.connect()
     assert client.replies(("auth", "proxy\talice", "guess")) == ["WRONGPASS"]
     assert client.ended()
+
+
+def test_a_login_over_the_rate_limit_makes_the_proxy_connect_again(serve) -> None:
+    client = serve(limits={"address_requests_per_s": 1}).connect()
+    client.send(*["get k"] * 10, ("auth", "proxy\tdefault", "any"), "select 1")
+    assert "rate limit" in str(client.answers(11)[-1])
+    assert client.ended()
