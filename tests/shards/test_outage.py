@@ -65,6 +65,7 @@ def test_new_clients_use_the_healthy_shards(deployment, sizes, field, slots):
     wait_for_info(healthy, state="ok", slots_ok=16384)
 
 
+@pytest.mark.sample
 def test_a_shard_that_refuses_the_login_is_not_flagged(tmp_path):
     """Its clients still reach it, and some would stop using it."""
     with Deployment(tmp_path, secure=True) as deployment:
