@@ -94,7 +94,9 @@ def encode_cancel(request_id: int) -> bytes:
 
 def decode_cancel(data: bytes) -> int | None:
     """Return the request ID that a body cancels, or None if it is a request. Raise ValueError if it is truncated."""
-    return _unpack(_CANCEL, data)[1] if data[0] & CANCEL else None
+    if data and not data[0] & CANCEL:
+        return None
+    return _unpack(_CANCEL, data)[1]
 
 
 def _unpack(layout: struct.Struct, data: bytes) -> tuple[int, ...]:

@@ -67,7 +67,7 @@ from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta, enco
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.portable_backup import read_content, read_exactly
 from fastkv.storage.wal import format as wal
-from fastkv.wire import backup, client, counter, peer, peer_requests, shards, transactions, watches
+from fastkv.wire import backup, client, counter, http, peer, peer_requests, shards, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
 from fastkv.wire.peer_requests import SubscriberCount
 from tests.fuzz import connections, redis_decoders
@@ -389,6 +389,12 @@ PEER_MESSAGES = {
         shards.Description("", SHARD, ShardRecord("d", "a", SHARD, (), Split(1, 9)), 1, "", [], "", [], "").encode()
     ]),
     "shard claim": Decoder(shards.decode_claim, [shards.encode_claim("d", SHARD)]),
+    "forwarded http request": Decoder(
+        http.HttpRequest.decode,
+        [http.HttpRequest(b"PUT", b"/kv/k", b"ttl=1", {b"if-match": b"7"}, b"v", b"9").encode(as_watch=False)],
+    ),
+    "forwarded http part": Decoder(http.HttpPart.decode, [http.HttpPart(http.Next.PART, b"h", b"b", b"OK").encode()]),
+    "forwarded http cancel": Decoder(http.decode_cancel, [http.encode_cancel(7)]),
     "append": Decoder(
         lambda data: peer.decode_append("node-1", "node-2", data), [body_of(peer.encode_message(APPEND))]
     ),
