@@ -177,6 +177,7 @@ def test_binary_requests(node: Node) -> None:
     known = {name: status for name, status in statuses.items() if status != Status.UNKNOWN_OPCODE}
     assert known == {"LOG": Status.PERMISSION_DENIED, "BACKUP": Status.PERMISSION_DENIED}
     allowed = {ask for ask in Ask if status_of(node, Opcode.SHARD, bytes([ask])) != Status.PERMISSION_DENIED}
-    assert allowed == {Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION}
+    # HTTP accepts only the routes for keys, as tests/shards/test_forwarding.py shows.
+    assert allowed == {Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION, Ask.HTTP}
     for action in ADMIN_ACTIONS:
         assert status_of(node, Opcode.ADMIN, b'{"do": "%b"}' % action.encode()) == Status.PERMISSION_DENIED
