@@ -148,7 +148,7 @@ class MasterTracker:
 
     @property
     def is_new(self) -> bool:
-        """Whether this node has started so recently that it may not have heard from all nodes that run."""
+        """Whether this node has started so recently that it may lack the reports of some nodes that run."""
         return self._clock() - self._started_at < self.start_s
 
     @property
@@ -204,9 +204,9 @@ class MasterTracker:
             self.report = own
             self.on_report_changed()
 
-        heard = [report for peer, report in reports.items() if peer in status.peers and self._reaches(status, peer)]
-        topology = self._conclude(status, nodes, [own, *heard], is_awake=is_awake)
-        self._is_informed = self._is_informed or self._has_heard_all(topology)
+        others = [report for peer, report in reports.items() if peer in status.peers and self._reaches(status, peer)]
+        topology = self._conclude(status, nodes, [own, *others], is_awake=is_awake)
+        self._is_informed = self._is_informed or self._has_all_reports(topology)
         return topology
 
     def _reaches(self, status: NodeStatus, name: str) -> bool:
@@ -235,7 +235,7 @@ class MasterTracker:
             is_master_reached=any(report.reaches_master for report in agreeing),
         )
 
-    def _has_heard_all(self, topology: Topology) -> bool:
+    def _has_all_reports(self, topology: Topology) -> bool:
         """Return whether this node has caught up, and has a link and a report for each peer that runs."""
         status = topology.status
         if not (topology.is_current and status.readiness.is_caught_up):

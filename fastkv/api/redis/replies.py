@@ -46,7 +46,7 @@ class EncodedReply(bytes):
 
 
 class VerbatimString(bytes):
-    """Text for people, which redis-cli prints without quoting. In RESP2 it is a bulk string."""
+    """Human-readable text, which redis-cli prints without quoting. In RESP2 it is a bulk string."""
 
     __slots__ = ()
 

@@ -143,7 +143,7 @@ async def _require_gone(clusters: Clusters, displaced: Displaced, found: list[De
 
 
 def _has_retired(found: Description, shard: Shard) -> bool:
-    """Return whether an earlier run, perhaps an interrupted one, has told a cluster that a shard is replaced."""
+    """Return whether an earlier run, perhaps an interrupted one, has recorded in a cluster that a shard is replaced."""
     return found.record is not None and any(entry.retires(shard) for entry in found.record.retired)
 
 
