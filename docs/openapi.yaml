@@ -1772,6 +1772,7 @@ components:
           additionalProperties: {type: integer, minimum: 1}
         database_limit: {type: integer, minimum: 1, description: The setting limits.databases}
         log_bytes: {type: integer, minimum: 0}
+        clock_skew_ms: {type: integer, description: How far this node's clock is ahead of the cluster's time.}
         engine: {enum: [lmdb, postgres]}
         refuses_writes: {type: boolean, description: Whether a full disk or quota or a fault makes writes fail}
         certificate_days_left: {type: number, description: "With TLS: days until the earliest certificate expiry"}

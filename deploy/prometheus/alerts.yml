@@ -300,6 +300,22 @@ groups:
             What to do: read "problems" in its /health. The alert clears once PostgreSQL accepts writes again.
           runbook: "docs/failures.md#fastkvpostgresaway"
 
+      - alert: FastkvClockIsWrong
+        # The second condition notices clocks that are all wrong together.
+        expr: >-
+          abs(fastkv_clock_skew_seconds) > 5
+          or abs(fastkv_cluster_time_seconds - timestamp(fastkv_cluster_time_seconds)) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster's time on {{ $labels.instance }} differs from that node's clock, or from Prometheus'"
+          description: >-
+            While most voters' clocks are wrong, so are absolute deadlines, TIME, stream IDs and the expiry of tokens.
+            What to do: synchronize the clocks of all nodes. The cluster then corrects its time, and TTLs keep their
+            durations.
+          runbook: "docs/failures.md#fastkvclockiswrong"
+
       - alert: FastkvCertificateExpires
         expr: 0 < fastkv_certificate_expiry_timestamp_seconds < time() + 14 * 86400
         for: 10m

@@ -50,7 +50,7 @@ class Item:
     replaced_at: int | None = None
     """For `get_and_set` and `get_and_delete`, the revision of the write that replaced this item. Otherwise None."""
     deadline_ms: int = 0
-    """For a key with its own TTL, the expiry in Unix milliseconds of cluster time. Otherwise 0."""
+    """For a key with its own TTL, the expiry in Unix milliseconds. Otherwise 0."""
     type: TypeName = "string"
     """`string`, unless the key holds a Redis collection, whose elements only the Redis API can read."""
 

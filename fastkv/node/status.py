@@ -103,6 +103,12 @@ class NodeStatus:
 
     time_known: bool
     """Whether this node knows cluster time. Nothing expires while the leader does not know it."""
+    unix_ms: int = 0
+    """The cluster's time, as clients see it."""
+    time_offset_ms: int = 0
+    """The sum of the corrections of that time."""
+    clock_skew_ms: int = 0
+    """How far this node's wall clock is ahead of it."""
     leases: int
     keys_expiring: int
     """Keys that have a TTL or a lease."""
@@ -248,6 +254,9 @@ class StatusBuilder:
             store_away=machine.checkpointer.store_away,
             views_open=len(machine.scan_views),
             time_known=self._time.known,
+            unix_ms=self._time.unix_ms,
+            time_offset_ms=self._time.offset_ms,
+            clock_skew_ms=self._time.skew_ms,
             leases=leases.count,
             keys_expiring=leases.expiring_key_count,
             keys_expiring_by_db=leases.count_expiring_keys(),

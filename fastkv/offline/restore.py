@@ -292,7 +292,7 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         directory.wal_path, cluster=cluster, node_id=node_id, segment_bytes=config.storage.segment_bytes,
         keep_above=meta.applied_index, restart_at=(meta.applied_index, meta.applied_term),
     ).close()  # fmt: skip
-    if source.time_lag_ms > LAG_MARGIN_MS:      # a node without a lag file assumes this margin
+    if not 0 <= source.time_lag_ms <= LAG_MARGIN_MS:      # a node without a lag file assumes this margin
         write_lag(directory.path, source.time_lag_ms)
     directory.record_restore(_fingerprint(cluster, meta))
     _check_empty(target)

@@ -227,6 +227,11 @@ def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:
     yield _gauge("keys_expiring", "Keys with a TTL or a lease.", node.keys_expiring)
     yield _counter("keys_expired", "Keys deleted because they expired.", node.keys_expired)
     yield _gauge("cluster_time_known", "1 if this node knows the cluster time.", node.time_known)
+    yield _gauge("cluster_time_seconds", "The cluster's time, since 1970.", node.unix_ms / 1000)
+    offset_s = node.time_offset_ms / 1000
+    yield _gauge("cluster_time_correction_seconds", "The sum of the corrections of the cluster's time.", offset_s)
+    skew_s = node.clock_skew_ms / 1000
+    yield _gauge("clock_skew_seconds", "How far this node's clock is ahead of the cluster's time.", skew_s)
     yield _gauge("watchers", "Active watches.", node.watchers)
     dropped = node.watchers_dropped
     yield _counter("watchers_dropped", "Watches cancelled because the client was too slow.", dropped)

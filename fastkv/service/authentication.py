@@ -142,7 +142,7 @@ class Authenticator:
     def _seconds_left(self, token: Token | _Login, is_held: bool) -> float:
         """Return the time until a token must be checked again; not positive if it has expired."""
         if isinstance(token, Token):
-            return (token.ends_ms - self._node.time.now_ms) / 1000 if token.ends_ms > 0 else math.inf
+            return (token.ends_ms - self._node.time.unix_ms) / 1000 if token.ends_ms > 0 else math.inf
         if is_held:
             self.logins.use(token.digest)
         return self.logins.ttl_ms / 4000 if self.logins.is_valid(token.digest) else 0
@@ -191,7 +191,7 @@ class Authenticator:
         name, _, secret = credential.partition(".")
         token = self.access.tokens.get(name)
         matches = hmac.compare_digest(hash_token(secret), token.sha256 if token else "")
-        if token is None or not matches or 0 < token.ends_ms <= self._node.time.now_ms:
+        if token is None or not matches or 0 < token.ends_ms <= self._node.time.unix_ms:
             return None
         return self._caller_for_token(token)
 

@@ -163,6 +163,7 @@ class EncodedService:
 
         def serve() -> None:
             leases, now_ms = self._node.leases, self._node.time.now_ms
+            unix_ms = now_ms + leases.offset_ms
             if not lease_id:
                 packed = leases.pack_leases()
                 listed = range(0, len(packed), LISTED_LEASE.size)
@@ -173,7 +174,7 @@ class EncodedService:
                         [Lease(one, ttl, max(0, deadline - now_ms), count) for one, ttl, deadline, count in some]
                     )
 
-                head = encode_leases_header(now_ms, len(listed), 0)
+                head = encode_leases_header(unix_ms, len(listed), 0)
                 map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
             elif (shown := leases.summarize_lease(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
@@ -181,7 +182,7 @@ class EncodedService:
                 ttl_ms, deadline, count = shown
                 described = leases.describe_lease(lease_id) if with_keys else None
                 lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), count)
-                _deliver_lease(caller, db, now_ms, lease, described[2] if described else [], deliver)
+                _deliver_lease(caller, db, unix_ms, lease, described[2] if described else [], deliver)
             else:
                 text = action_denied(caller, f"inspect lease {lease_id}", f"owning it, or {READ_EVERYTHING}")
                 deliver(Status.PERMISSION_DENIED, 0, 0, text)
@@ -240,7 +241,7 @@ def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
     return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end, db)
 
 
-def _deliver_lease(caller: Caller, db: int, now_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:
+def _deliver_lease(caller: Caller, db: int, unix_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:
     """Deliver a lease with those of its internal `keys` that are in a database and that the caller may read."""
     counts = []
 
@@ -251,7 +252,7 @@ def _deliver_lease(caller: Caller, db: int, now_ms: int, lease: Lease, keys: lis
         return encode_lease_keys(readable)
 
     def finish(chunks: list[bytes]) -> None:
-        head = encode_leases_header(now_ms, 1, sum(counts)) + encode_lease_list([lease])
+        head = encode_leases_header(unix_ms, 1, sum(counts)) + encode_lease_list([lease])
         deliver(Status.OK, 0, 0, b"".join([head, *chunks]))
 
     map_in_chunks(keys, encoded, finish)

@@ -268,8 +268,8 @@ class NodeService:
 
     @property
     def time_ms(self) -> int:
-        """The cluster time, which governs key and lease expiry, in milliseconds since the Unix epoch."""
-        return self._node.time.expiry_ms
+        """The cluster's Unix time in milliseconds, by which the deadlines in results expire."""
+        return self._node.time.expiry_ms + self._node.time.offset_ms
 
     @property
     def ready(self) -> bool:

@@ -19,5 +19,6 @@ class Remedy(StrEnum):
     ARCHIVE = "Make the archive's directory writable, or free space there, before the log fills this node's disk."
     POSTGRES = "Start PostgreSQL, or correct `storage.postgres`. The node reconnects by itself."
     QUOTA = "`fastkv inspect usage` shows what fills it. If it is a cache, give it an eviction policy."
+    CLOCK = "Synchronize the clocks of all nodes. The cluster then corrects its time, and TTLs keep their durations."
     DATABASES = "Raise `limits.databases` on every node, and restart them one at a time."
     CONNECTIONS = "Restart the application that leaks connections, or give it a smaller pool."

@@ -15,6 +15,7 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.state.shards.slots import moved_message
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.views.range_view import RangeView
+from fastkv._core.unix_time import shift_items
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision, error_for
 from fastkv.kv.scanner import Page
@@ -153,6 +154,7 @@ class ScanService:
                 flags, (items, count) = FrameFlag.ONE_SHARD, slots.filter_items(items)
         if count or not page.cursor:
             cursor = tag_cursor(self._config.node_id, page.cursor)
+            items = shift_items(items, self._node.leases.offset_ms)
             deliver(Status.OK, flags, 0, encode_scan_page(page.revision, count, cursor, items))
         else:       # only the last page may be empty
             asyncio.get_running_loop().call_soon(self._serve_scan, replace(request, cursor=page.cursor), db, deliver)

@@ -10,6 +10,7 @@ from typing import Any
 from fastkv.config import NodeConfig
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
+from fastkv.node.clocks.correction import CORRECTION_MIN_VERSION, EARLIEST_PLAUSIBLE_MS, REPORTED_SKEW_MS
 from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.advertised import advertised_address
@@ -130,6 +131,7 @@ class StatusReports:
             "databases": {str(db): count for db, count in node.databases.items()},
             "database_limit": node.database_limit,
             "log_bytes": node.log_bytes,
+            "clock_skew_ms": node.clock_skew_ms,
             "engine": self._config.storage.engine,
             "refuses_writes": node.refuses_writes or bool(node.disk_problem or node.full_scopes),
             "problems": [text for text, _ in self._problems(node)],
@@ -151,6 +153,7 @@ class StatusReports:
             Remedy.ARCHIVE: [self._sources.archive.problem] if self._sources.archive is not None else [],
             Remedy.POSTGRES: [node.store_away],
             Remedy.QUOTA: quota_problems(node),
+            Remedy.CLOCK: [_clock_problem(node)],
             Remedy.DATABASES: [_inaccessible_databases(node)],
             Remedy.CONNECTIONS: list(self._diagnostics.client_problems()),
         }
@@ -203,6 +206,19 @@ class StatusReports:
             "shards": self._shards.summarize(),
             **self._sources.overview(),
         }
+
+
+def _clock_problem(node: NodeStatus) -> str:
+    """Describe the problem if this node's clock and the cluster's time differ, or if no clock has been set."""
+    if abs(node.clock_skew_ms) > REPORTED_SKEW_MS:
+        direction = "ahead of" if node.clock_skew_ms > 0 else "behind"
+        text = f"this node's clock is {abs(node.clock_skew_ms) / 1000:.0f} s {direction} the cluster's time"
+        if node.cluster_version < CORRECTION_MIN_VERSION:
+            return f"{text}, which cannot be corrected until all nodes are upgraded"
+        return f"{text}, which follows the clocks of a majority"
+    if node.time_known and node.unix_ms < EARLIEST_PLAUSIBLE_MS:
+        return f"the cluster's time is in the year {time.gmtime(node.unix_ms // 1000).tm_year}: set the nodes' clocks"
+    return ""
 
 
 def _inaccessible_databases(node: NodeStatus) -> str:

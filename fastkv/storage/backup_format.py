@@ -28,7 +28,7 @@ DIGEST_BYTES = 32
 _EXPORT_STARTS = (b'{"key', b"key,value", b'\xef\xbb\xbf"=""key')
 _HEAD = struct.Struct("<8sII")
 _CHECKSUM_BYTES = 8
-_LAG = struct.Struct("<Q")
+_LAG = struct.Struct("<q")
 """Stored after the JSON, where older releases write zeros and read nothing. They would reject an unknown JSON field."""
 _NO_LINKS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL)
 """What Linux, macOS and Windows report for a file system without hard links."""

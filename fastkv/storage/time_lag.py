@@ -1,6 +1,7 @@
 """The file in which a node records how far the cluster's time lags its wall clock; see `node.clocks.cluster_time`.
 
-It has one line: the lag in milliseconds, a space, and the xxh3_64 of those digits in hexadecimal.
+It has one line: the lag in milliseconds, a space, and the xxh3_64 of that text in hexadecimal. The lag can be negative
+once the time has been corrected.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def read_lag(directory: Path) -> int | None:
     except FileNotFoundError:
         return None
     digits = line.partition(b" ")[0]
-    if digits.isdigit() and line == _encode(int(digits)):
+    if digits.removeprefix(b"-").isdigit() and line == _encode(int(digits)):
         return int(digits)
     log.warning("%s is corrupt and is ignored: if all nodes were down, TTLs may expire early by the lost lag", path)
     return None

@@ -19,7 +19,7 @@ UNUSED = "its source has cancelled the split, or has chosen another standby; sto
 RETRY = "nothing was done, so retry"
 """How a refusal ends if the record or the users have changed since the request was made."""
 
-_ENTRIES = struct.Struct("<QQQQI")
+_ENTRIES = struct.Struct("<QQQqI")
 _MESSAGE = struct.Struct("<II")
 
 

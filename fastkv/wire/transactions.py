@@ -14,7 +14,7 @@ from fastkv.codec.record import TTL_FLAG as TTL_FLAG
 from fastkv.wire.client import ScanRequest, encode_get, encode_scan_request
 
 ABSOLUTE_FLAG = 1 << 62
-"""Set with TTL_FLAG in a request: the remaining bits are an absolute deadline, in Unix milliseconds of cluster time."""
+"""Set with TTL_FLAG in a request: the remaining bits are an absolute deadline, in Unix milliseconds."""
 LAST_DEADLINE_MS = 253_402_300_799_999
 """The end of the year 9999."""
 LONGEST_TTL_MS = 3_162_240_000_000

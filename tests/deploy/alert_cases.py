@@ -82,6 +82,7 @@ def writes(ok: str, failed: str, code: str = "NO_SPACE", op: str = "put") -> dic
 
 
 HEAD = "{instance=n1}"
+WRONG_CLOCK = "The cluster's time on n1 differs from that node's clock, or from Prometheus'"
 CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvNodeDown": [
         Fires("5m", up("1+0x9", "1 1 0+0x9", "1+0x9"), {"{instance=n2}": "n2 of fastkv is down"}),
@@ -269,6 +270,12 @@ CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvPostgresAway": [
         Fires("4m", {on("fastkv_store_away", "n1"): "1+0x9"}, {HEAD: "n1 of fastkv cannot write to PostgreSQL"}),
         Quiet("4m", {on("fastkv_store_away", "n1"): "1 1 0+0x9"}),
+    ],
+    "FastkvClockIsWrong": [
+        Fires("6m", {on("fastkv_clock_skew_seconds", "n1"): "-32400+0x9"}, {HEAD: WRONG_CLOCK}),
+        Fires("6m", {on("fastkv_cluster_time_seconds", "n1"): "32400+60x9"}, {HEAD: WRONG_CLOCK}),
+        Quiet("6m", {on("fastkv_clock_skew_seconds", "n1"): "32400 32400 0+0x9"}),
+        Quiet("6m", {on("fastkv_cluster_time_seconds", "n1"): "1+60x9"}),
     ],
     "FastkvCertificateExpires": [
         Fires(

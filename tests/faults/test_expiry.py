@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.client import Client, connect
-from fastkv.storage.time_lag import read_lag, write_lag
+from fastkv.storage.time_lag import write_lag
 from tests.e2e.background import LIMIT_S
 from tests.e2e.backup_helpers import restored_cluster, save
 from tests.framework.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
@@ -86,19 +86,14 @@ def test_stale_statuses_and_a_restart_of_all_nodes_shorten_no_ttl(tmp_path: Path
 
 
 @pytest.mark.timeout(300)
-def test_a_lag_survives_a_restart_and_ends_with_the_last_deadline(tmp_path: Path) -> None:
+def test_a_lag_survives_a_restart_and_does_not_delay_absolute_times(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster, connect(cluster.endpoints, timeout=LIMIT_S) as kv:
         make_time_lag(cluster)
         granted = time.monotonic()
         kv.put("session", "", ttl=TTL_S)
         restart(cluster)
         assert expired_at(kv, "session") - granted >= TTL_S - ROUNDED_S
-        kv.delete("pending")
-        eventually(
-            lambda: all((read_lag(node.data_path) or 0) < 1000 for node in cluster),
-            within_s=LIMIT_S, what="the time to catch up",
-        )  # fmt: skip
-        assert least_lag_s(kv) < 1
+        assert least_lag_s(kv) < LAG_S / 2
 
 
 @pytest.mark.timeout(300)

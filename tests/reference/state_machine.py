@@ -108,6 +108,7 @@ class State:
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
         self.time_ms = 0
+        self.offset_ms = 0
         self.auth = 0, b""
         self.events: list[Event] = []
         self.deletions = DeleteRevisions()
@@ -146,8 +147,10 @@ class State:
             return Result(Status.OK, 0, session_id).encode()
         if kind == Kind.ENTRY_TIME:
             most = int.from_bytes(body[8:12], "little") if body[8:] else MAX_EXPIRED_PER_ENTRY
-            grace_ms, outage_ms = int.from_bytes(body[12:16], "little"), int.from_bytes(body[16:], "little")
+            grace_ms, outage_ms = int.from_bytes(body[12:16], "little"), int.from_bytes(body[16:24], "little")
             self.expire(int.from_bytes(body[:8], "little"), most, grace_ms, outage_ms)
+            if body[24:]:
+                self.offset_ms = int.from_bytes(body[24:], "little", signed=True)
         if kind == Kind.ENTRY_EFFECTS:
             return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
@@ -467,7 +470,7 @@ class State:
         data = hash_of(self.stored_records())
         data += sum(digest_numbers(db, count, 0, 0, OF_KEY_COUNT) for db, count in self.key_counts().items() if db)
         data += digest_numbers(self.compact_revision, 0, 0, 0, OF_COMPACTION) if self.compact_revision else 0
-        time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
+        time = digest_numbers(self.time_ms, self.offset_ms % 2**64, 0, 0, OF_TIME) if self.time_ms else 0
         leases = sum(digest_numbers(lease_id, *lease.stored(), OF_LEASE) for lease_id, lease in self.leases.items())
         auth = hash_of(self.stored_auth().items())
         return (data + self.sessions.digest() + time + leases + auth + self.deletions.digest()) % MODULUS
@@ -491,7 +494,8 @@ class State:
             b"L" + key.to_bytes(8, "big"): struct.pack("<QQQ", *lease.stored())[: 24 if lease.owner else 16]
             for key, lease in self.leases.items()
         }
-        time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}
+        offset = self.offset_ms.to_bytes(8, "little", signed=True) if self.offset_ms else b""
+        time = {b"T": self.time_ms.to_bytes(8, "little") + offset} if self.time_ms else {}
         packed = b"".join(struct.pack("<BQ", db, count) for db, count in self.key_counts().items() if db)
         counts = {b"K": packed} if packed else {}
         compaction = {b"C": self.compact_revision.to_bytes(8, "little")} if self.compact_revision else {}

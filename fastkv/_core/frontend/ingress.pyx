@@ -35,6 +35,7 @@ from fastkv._core.log.txn_codec cimport (
 from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, max_argument_bytes, operation_by_opcode
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport Table
+from fastkv._core.unix_time cimport copy_shifted, needs_shift
 
 from fastkv._core.frontend.denials import key_denied
 from fastkv._core.frontend.replies import status_message
@@ -353,6 +354,7 @@ cdef class Ingress:
 
     cdef int reply_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1:
         cdef uint8_t[STALE_PREFIX_BYTES] prefix
+        cdef bytes shifted
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t record_bytes = 0
         cdef uint16_t status = Status.OK
@@ -367,6 +369,9 @@ cdef class Ingress:
             record_bytes = 0
         if record_bytes > LARGE_RECORD_BYTES and self.postpone and (later := self.postpone(record_bytes)) is not None:
             return postpone_stale(self, later, sink, request_id, (<const char*>key)[:key_bytes])
+        if record_bytes and needs_shift(record, self.table.leases.offset_ms):
+            shifted = copy_shifted(record, record_bytes, self.table.leases.offset_ms)
+            record = shifted
         sink.write_reply(
             request_id, Opcode.GET, status, FrameFlag.STALE, sink.stats.counts.now_us,
             prefix, STALE_PREFIX_BYTES, record, visible_bytes(record, record_bytes))

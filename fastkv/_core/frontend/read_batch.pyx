@@ -12,6 +12,7 @@ from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
+from fastkv._core.unix_time cimport copy_shifted, needs_shift
 
 from fastkv._core.state.store.store_lookup import WouldBlock
 
@@ -62,6 +63,7 @@ cdef class ReadBatch:
         cdef Py_ssize_t i, count = self.waiters.count
         cdef uint16_t key_bytes
         cdef ReadBatch later
+        cdef bytes shifted
         cdef Waiter* waiter
         self.waiters.update_clock()
         table.blocking = self.stopped       # the record that stopped the last call has been fetched
@@ -83,9 +85,13 @@ cdef class ReadBatch:
                         later.keys.put(at, 2 + key_bytes)
                         later.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.received_us)
                     else:
+                        record_bytes = visible_bytes(record, record_bytes)
+                        if needs_shift(record, table.leases.offset_ms):
+                            shifted = copy_shifted(record, record_bytes, table.leases.offset_ms)
+                            record = shifted
                         (<Sink>waiter.sink).write_reply(
                             waiter.request_id, waiter.opcode, Status.OK, 0, waiter.received_us, NULL, 0,
-                            record, visible_bytes(record, record_bytes))
+                            record, record_bytes)
                 else:
                     (<Sink>waiter.sink).write_reply(
                         waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)

@@ -14,6 +14,7 @@ from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.internal_key cimport Key
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.unix_time cimport copy_shifted
 
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_key
@@ -79,6 +80,8 @@ cdef class UnbatchedRead:
         cdef uint8_t[8] head
         cdef uint16_t status = result[0]
         cdef bytes payload = result[2]
+        if self.opcode == Opcode.GET and status == Status.OK and self.table.leases.offset_ms:
+            payload = copy_shifted(payload, len(payload), self.table.leases.offset_ms)
         store_u64(head, result[1])
         read_clock(&self.sink.stats.counts)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:

@@ -8,6 +8,7 @@ from fastkv._core.record cimport record_lease, record_mod_revision, record_type,
 from fastkv._core.redis.workspace cimport id_of
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.views.read_view cimport Merge, TableView
+from fastkv._core.unix_time cimport shift_time
 
 from fastkv._core.redis.collection import tree_count
 from fastkv._core.state.store.store_lookup import Span
@@ -20,7 +21,7 @@ cdef enum:
 def measure_keys(Keyspace table not None, bytes start not None, bytes end not None, int limit, *, bint is_fetched):
     """Measure some of the first keys in a range of internal keys.
 
-    Returns (key, KeyType, length, live bytes, mod revision, lease ID, deadline) for each.
+    Returns (key, KeyType, length, live bytes, mod revision, lease ID, deadline in Unix time) for each.
     Raises WouldBlock while an entry is being applied and, unless `is_fetched`, if the range is only on disk.
     """
     cdef bint blocking = table.blocking
@@ -45,7 +46,8 @@ def measure_keys(Keyspace table not None, bytes start not None, bytes end not No
             length, lease = tree_count(key_bytes(value)) if key_type else value.nbytes, record_lease(keys.record.at)
             found.append((
                 key_bytes(key), key_type, length, nbytes, record_mod_revision(keys.record.at),
-                0 if lease & TTL_FLAG else lease, lease ^ TTL_FLAG if lease & TTL_FLAG else 0,
+                0 if lease & TTL_FLAG else lease,
+                shift_time(lease ^ TTL_FLAG, table.leases.offset_ms) if lease & TTL_FLAG else 0,
             ))
             value_bytes += value.nbytes
     finally:

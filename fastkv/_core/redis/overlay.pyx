@@ -16,7 +16,7 @@ A time entry expires no key with a TTL that a later command would not find expir
 cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
-from fastkv._core.codes cimport Kind
+from fastkv._core.codes cimport ENTRY_HEADER_BYTES, Kind
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.log.txn_codec cimport (
@@ -86,8 +86,10 @@ cdef bint mark_entry(Workspace workspace, EntryBatch batch, Py_ssize_t position)
     cdef Command command
     cdef const Operation* operation = read_entry(batch, position, &command)
     cdef uint8_t kind = (<const uint8_t*>batch.data)[batch.offsets[position] + 4]
+    if kind == Kind.ENTRY_TIME:     # the longest form changes the meaning of absolute times
+        return batch.offsets[position + 1] - batch.offsets[position] < <int>ENTRY_HEADER_BYTES + 32
     if operation == NULL:
-        return kind in (Kind.NOOP, Kind.ENTRY_SESSION, Kind.ENTRY_TIME)
+        return kind in (Kind.NOOP, Kind.ENTRY_SESSION)
     return mark_command(workspace, operation, &command)
 
 

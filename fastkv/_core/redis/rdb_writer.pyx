@@ -32,6 +32,7 @@ from fastkv._core.redis.tree_node cimport Node, corrupt
 from fastkv._core.redis.workspace cimport Pages
 from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
+from fastkv._core.unix_time cimport shift_time
 
 from fastkv._core.redis.collection import open_head
 from fastkv.rdb import checksum, kinds
@@ -79,12 +80,13 @@ cdef class RdbWriter:
     cdef bint for_valkey                # where the two differ
     cdef bint has_short_sizes           # the form of listpacks
     cdef bint has_active_times
-    cdef int64_t lag_ms                 # added to each deadline
+    cdef int64_t offset_ms              # converts deadlines to Unix time
     cdef readonly Py_ssize_t unportable     # the cells so far that differ between the two forms
 
-    def __init__(self, write, Pages pages not None, *, target=None, lag_ms=0):
+    def __init__(self, write, Pages pages not None, *, target=None, offset_ms=0):
         self.write, self.pages, self.out, self.db = write, pages, WriteBuffer(), -1
-        self.for_valkey, self.lag_ms = target is not None and target.is_valkey, lag_ms
+        self.offset_ms = offset_ms
+        self.for_valkey = target is not None and target.is_valkey
         self.has_short_sizes = target is None or target.has_short_sizes
         self.has_active_times = target is not None and target.has_active_times
 
@@ -132,7 +134,7 @@ cdef class RdbWriter:
             put_length(self.out, db)
         if deadline_ms:
             self.out.put_u8(kinds.DEADLINE_MS)
-            self.out.put_u64(deadline_ms + self.lag_ms)
+            self.out.put_u64(shift_time(deadline_ms, self.offset_ms))
         self.out.put_u8(record_kind(self, key_type, data))
         put_string(self.out, borrow(key))
         write_value(self, key_type, data)
@@ -246,18 +248,19 @@ cdef int write_expiring_hash(RdbWriter writer, Collection fields, uint64_t first
     cdef uint64_t deadline_ms
     cdef Node path
     cdef bytes name
+    first_ms = shift_time(first_ms, writer.offset_ms)
     if not writer.for_valkey:
-        writer.out.put_u64(first_ms + writer.lag_ms)
+        writer.out.put_u64(first_ms)
     put_length(writer.out, fields.items.count)
     while (path := cursor.advance()) is not None:
         name = key_bytes(checked_key(fields.items, path, HASH_BYTES))
-        deadline_ms = field_deadline(fields, name)
+        deadline_ms = shift_time(field_deadline(fields, name), writer.offset_ms)
         if not writer.for_valkey:
             put_length(writer.out, deadline_ms - first_ms + 1 if deadline_ms else 0)
         put_string(writer.out, skip(borrow(name), HASH_BYTES))
         put_string(writer.out, fields.items.value(path))
         if writer.for_valkey:
-            writer.out.put_u64(deadline_ms + writer.lag_ms if deadline_ms else UINT64_MAX)
+            writer.out.put_u64(deadline_ms or UINT64_MAX)
         end_element(writer)
     return 0
 

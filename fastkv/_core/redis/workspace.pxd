@@ -8,6 +8,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.redis.changes cimport Change, Changes
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.unix_time cimport shift_time
 
 
 # What a key holds.
@@ -121,6 +122,16 @@ cdef class Workspace(Pages):
     cdef int64_t elapsed_us(self) noexcept
     # Add the work so far to that of the table.
     cdef void charge(self) noexcept
+
+    # Deadlines are stored in cluster time. Arguments, replies and the times in streams are in Unix time.
+    cdef inline int64_t to_unix(self, int64_t time_ms) noexcept:
+        return shift_time(time_ms, self.table.leases.offset_ms)
+
+    cdef inline int64_t from_unix(self, int64_t time_ms) noexcept:
+        return shift_time(time_ms, -self.table.leases.offset_ms)
+
+    cdef inline int64_t unix_ms(self) noexcept:
+        return self.to_unix(self.now_ms)
 
     # Start an entry. The changes of the previous one are dropped, unless it is in flight.
     cdef int reset(self, uint64_t now_ms, OnExpired on_expired) except -1

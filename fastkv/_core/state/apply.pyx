@@ -12,7 +12,7 @@ is independent of order, so it can be updated incrementally, and checkpoints, sn
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport UINT64_MAX, uint32_t, uint64_t, uint8_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
@@ -337,8 +337,10 @@ cdef class Table(Keyspace):
         elif kind == Kind.ENTRY_TIME:
             limit = load_u32(body + 8) if nbytes >= 12 else MAX_EXPIRED_PER_ENTRY
             grace_ms = load_u32(body + 12) if nbytes >= 16 else 0
-            if nbytes in (8, 12, 16, 24) and (limit or grace_ms) and limit <= MAX_EXPIRED_PER_ENTRY:
-                self.apply_time(load_u64(body), limit, grace_ms, load_u64(body + 16) if nbytes == 24 else 0)
+            if nbytes in (8, 12, 16, 24, 32) and (limit or grace_ms) and limit <= MAX_EXPIRED_PER_ENTRY:
+                self.apply_time(load_u64(body), limit, grace_ms, load_u64(body + 16) if nbytes >= 24 else 0)
+                if nbytes == 32:
+                    self.leases.set_offset(<int64_t>load_u64(body + 24))
             else:
                 status = Status.INVALID_REQUEST
         elif kind == Kind.ENTRY_RULES:

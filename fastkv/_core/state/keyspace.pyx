@@ -39,6 +39,7 @@ from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.store.store_lookup cimport ON_DISK
 from fastkv._core.state.views.read_view cimport TableView
+from fastkv._core.unix_time cimport shift_record, shift_time
 
 from hashlib import blake2b
 
@@ -364,6 +365,8 @@ cdef class Keyspace:
         if change.payload_len:           # copy it: it may point into the record that is overwritten below
             self.payload.clear()
             self.payload.put(change.payload, change.payload_len)
+            if change.payload == old.record:
+                shift_record(self.payload.data, self.leases.offset_ms)
             result.payload = self.payload.data
             result.payload_len = <uint32_t>change.payload_len
         result.revision = self.revision + 1
@@ -385,7 +388,7 @@ cdef class Keyspace:
             lease[0] = old_lease
         elif command.flags & CommandFlag.WITH_LEASE:
             if command.lease & TTL_FLAG and command.lease & ABSOLUTE_FLAG:
-                lease[0] = command.lease & ~ABSOLUTE_FLAG
+                lease[0] = TTL_FLAG | shift_time(command.lease & ~(TTL_FLAG | ABSOLUTE_FLAG), -self.leases.offset_ms)
             elif command.lease & TTL_FLAG:
                 lease[0] = TTL_FLAG | (self.leases.time_ms + (command.lease & ~TTL_FLAG))
             else:

@@ -3,7 +3,7 @@
 #   min-heap by deadline ──► Lease ──► ExpiringKey ──► ExpiringKey ──► …      keys attached to the lease
 #                        └─► ExpiringKey                                      a key with its own TTL
 
-from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 
@@ -61,6 +61,7 @@ cdef class Leases:
     cdef readonly Py_ssize_t count
     cdef readonly Py_ssize_t pausable_count
     cdef readonly uint64_t time_ms  # cluster time from the latest ENTRY_TIME; 0 before the first
+    cdef readonly int64_t offset_ms     # Unix time minus cluster time; see unix_time.pyx
     # No later entry was executed at an earlier time. It lags `time_ms` while keep-alives overtake a paused request.
     # It is not stored: a lower value only makes reads of expired fields wait.
     cdef uint64_t settled_ms
@@ -70,6 +71,7 @@ cdef class Leases:
     cdef Py_ssize_t[256] db_counts  # `expiring_key_count` by database
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil
+    cdef void set_offset(self, int64_t offset_ms) noexcept nogil
 
     # Start or stop tracking a key whose record has a lease field.
     cdef int attach(self, const uint8_t* key, Py_ssize_t key_len, uint64_t lease) except -1

@@ -4,12 +4,16 @@ from struct import Struct
 MAX_EXPIRED_PER_ENTRY: int
 LARGE_LEASE_KEYS: int
 LISTED_LEASE: Struct
+TIME_KEY: bytes
+
+def stored_offset_ms(record: bytes | None) -> int: ...
 
 class Leases:
     expiring_key_count: int
     count: int
     pausable_count: int
     time_ms: int
+    offset_ms: int
     digest: int
     @property
     def earliest_ms(self) -> int | None: ...

@@ -5,7 +5,8 @@ expired by then. All nodes therefore agree, and no read returns a key that anoth
 
 A checkpoint stores each lease under `L` followed by its ID as a big-endian u64. The record is `u64 ttl in ms | u64
 deadline`, followed by `u64 owner` if it has one. The TTL's top bit marks a pausable lease. The cluster time is a u64
-under `T`. The keys' own records say which lease they are attached to.
+under `T`, followed by its offset from Unix time, an i64, unless that is 0. The keys' own records say which lease they
+are attached to.
 
 A lease from an etcd snapshot has the deadline 0 until the next time entry starts its TTL. It looks overdue, so the
 first leader proposes that entry immediately.
@@ -14,7 +15,7 @@ first leader proposes that entry immediately.
 from struct import Struct
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc, qsort, realloc
 from libc.string cimport memcmp, memcpy
 
@@ -35,6 +36,7 @@ cdef struct ListedLease:
     uint64_t deadline
     uint64_t count
 
+TIME_KEY = b"T"
 LISTED_LEASE = Struct("=4Q")
 cdef uint64_t PAUSABLE_FLAG = <uint64_t>1 << 63
 
@@ -52,8 +54,8 @@ cdef inline size_t bucket_of(uint64_t lease_id, size_t buckets) noexcept nogil:
     return ((lease_id ^ (lease_id >> 32)) * <uint64_t>0x9E3779B97F4A7C15 >> 32) & (buckets - 1)
 
 
-cdef inline uint64_t digest_time(uint64_t time_ms) noexcept nogil:
-    return digest_numbers(time_ms, 0, 0, 0, OF_TIME) if time_ms else 0
+cdef inline uint64_t digest_time(uint64_t time_ms, int64_t offset_ms) noexcept nogil:
+    return digest_numbers(time_ms, <uint64_t>offset_ms, 0, 0, OF_TIME) if time_ms else 0
 
 
 cdef bint precedes(const Expiry* a, const Expiry* b) noexcept nogil:
@@ -119,11 +121,16 @@ cdef class Leases:
     cdef void set_time(self, uint64_t time_ms) noexcept nogil:
         """Advance the cluster time. It never moves backwards. Start the leases that have no deadline yet."""
         if time_ms > self.time_ms:
-            self.digest += digest_time(time_ms) - digest_time(self.time_ms)
+            self.digest += digest_time(time_ms, self.offset_ms) - digest_time(self.time_ms, self.offset_ms)
             self.time_ms = time_ms
             self.time_changed = True
             while self.heap_count and self.heap[1].is_lease and self.heap[1].deadline == 0:
                 self.keep_alive(<Lease*>self.heap[1])
+
+    cdef void set_offset(self, int64_t offset_ms) noexcept nogil:
+        self.digest += digest_time(self.time_ms, offset_ms) - digest_time(self.time_ms, self.offset_ms)
+        self.offset_ms = offset_ms
+        self.time_changed = True
 
     # -- keys --------------------------------------------------------------------------------------------------------
 
@@ -465,7 +472,7 @@ cdef class Leases:
     def records(self):
         """Return all leases and the cluster time as (key, record)."""
         found = [record_of(self.find(lease_id)) for lease_id, _, _, _ in self.list_leases()]
-        return [*found, (b"T", self.time_ms.to_bytes(8, "little"))] if self.time_ms else found
+        return [*found, time_record(self)] if self.time_ms else found
 
     def take_changes(self):
         """Return the changes since the last call as (key, record), with None for a removed lease."""
@@ -486,7 +493,7 @@ cdef class Leases:
                     lease.changed, lease.saved = False, True
                 lease = lease.chained
         if self.time_changed:
-            found.append((b"T", self.time_ms.to_bytes(8, "little")))
+            found.append(time_record(self))
             self.time_changed = False
         return found
 
@@ -494,9 +501,10 @@ cdef class Leases:
         """Load leases and the time from (key, record) pairs in any order. Raises ValueError for an invalid record."""
         cdef Lease* lease
         cdef uint64_t ttl
-        for key, record in sorted(records, key=lambda pair: pair[0] != b"T"):    # a later time would start leases
-            if key == b"T" and len(record) == 8:
-                self.set_time(int.from_bytes(record, "little"))
+        for key, record in sorted(records, key=lambda pair: pair[0] != TIME_KEY):  # a later time would start leases
+            if key == TIME_KEY and len(record) in (8, 16):
+                self.set_time(int.from_bytes(record[:8], "little"))
+                self.set_offset(stored_offset_ms(record))
                 self.time_changed = False
             elif len(key) == 9 and key[:1] == b"L" and len(record) in (16, 24):
                 ttl = int.from_bytes(record[:8], "little")
@@ -524,6 +532,18 @@ cdef Py_ssize_t find_overdue(Leases leases, size_t position, WriteBuffer found) 
     if leases.heap[position].is_lease:
         found.put_u64((<Lease*>leases.heap[position]).lease_id)
     return 1 + find_overdue(leases, 2 * position, found) + find_overdue(leases, 2 * position + 1, found)
+
+
+def stored_offset_ms(record):
+    """Return the offset from Unix time in the record under TIME_KEY, which may be None."""
+    return int.from_bytes((record or b"")[8:], "little", signed=True)
+
+
+cdef tuple time_record(Leases leases):
+    cdef bytes record = leases.time_ms.to_bytes(8, "little")
+    if leases.offset_ms:
+        record += leases.offset_ms.to_bytes(8, "little", signed=True)
+    return TIME_KEY, record
 
 
 cdef tuple record_of(const Lease* lease):

@@ -42,6 +42,7 @@ from fastkv._core.state.shards.command_slots cimport is_served
 from fastkv._core.state.shards.slots cimport hash_slot
 from fastkv._core.state.views.range_walk cimport CHUNK_KEYS, RangeWalk, first_chunk
 from fastkv._core.state.views.read_view cimport Gaps, Merge, encode_item
+from fastkv._core.unix_time cimport ITEM_HEADER_BYTES, shift_record
 
 from fastkv._core.state.keyspace import scan_span
 from fastkv._core.state.store.store_lookup import Span, WouldBlock
@@ -294,6 +295,8 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
     if usage.path != NULL:
         result.revision = keys.revision + usage.changed
     write_result(&result, out.extend(RESULT_BYTES + <Py_ssize_t>result.payload_len))
+    if step.opcode == Opcode.GET and result.payload_len:
+        shift_record(out.data + out.length - result.payload_len, keys.leases.offset_ms)
     return Status.OK
 
 
@@ -309,7 +312,7 @@ cdef int run_scan(Keyspace keys, const Step* step, TxnUsage* usage, WriteBuffer 
     """Read the first page of a range. No cursor is returned."""
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef ScanStep scan
-    cdef Py_ssize_t begin = out.length, items_at, count = 0, total = 0, limit, limit_bytes
+    cdef Py_ssize_t begin = out.length, items_at, record_at, count = 0, total = 0, limit, limit_bytes
     cdef bint more = False
     cdef RangeWalk walk
     cdef int status
@@ -323,7 +326,9 @@ cdef int run_scan(Keyspace keys, const Step* step, TxnUsage* usage, WriteBuffer 
         while not more and walk.advance():
             more = count == limit or out.length - items_at >= limit_bytes
             if not more:
+                record_at = out.length + ITEM_HEADER_BYTES
                 encode_item(out, walk.found.key, walk.found.record, scan.flags & ScanFlag.KEYS_ONLY)
+                shift_record(out.data + record_at, keys.leases.offset_ms)
                 count += 1
     finally:
         walk.close()

@@ -12,7 +12,7 @@ from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.commands.functions import SOURCE_PREFIX
 from fastkv._core.redis.rdb_writer import RdbWriter, is_unportable_stream
 from fastkv._core.redis.workspace import Pages
-from fastkv._core.state.leases import Leases
+from fastkv._core.state.leases import TIME_KEY, Leases, stored_offset_ms
 from fastkv._core.state.shards.shard_state import RECORD_KEY, ShardState
 from fastkv.rdb import FIELD_TTLS, SHARD_FIELD, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.target import Target
@@ -59,10 +59,12 @@ def write_rdb(
     target: Target | None,
     is_unportable: bool,
 ) -> None:
-    """Write all keys. `time_ms` and `wall_ms` are the cluster time and the wall clock at the same moment."""
-    # Deadlines count in cluster time. Correcting only whole seconds keeps them exact while the two clocks agree.
-    lag_ms = int((wall_ms - time_ms) / 1000) * 1000
-    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint), target=target, lag_ms=lag_ms), 0, 0
+    """Write all keys. `time_ms` and `wall_ms` are the cluster's Unix time and the wall clock at the same moment."""
+    offset_ms = stored_offset_ms(checkpoint.system_record(TIME_KEY))
+    # Adding only whole seconds of this node's difference keeps deadlines exact while the two clocks agree.
+    skew_ms = int((wall_ms - time_ms) / 1000) * 1000
+    writer = RdbWriter(write, _CheckpointPages(checkpoint), target=target, offset_ms=offset_ms + skew_ms)
+    keys = leased = 0
     writer.begin_file(has_field_ttls=has_field_ttls(checkpoint), is_unportable=is_unportable)
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
     for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):
@@ -76,7 +78,7 @@ def write_rdb(
             continue
         deadline_ms = record.deadline_ms
         if record.lease and not deadline_ms:
-            deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms), leased + 1
+            deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms - offset_ms), leased + 1
         writer.write_key(*split_key(internal), record.key_type, record.value, deadline_ms)
         keys += 1
     reader = str(target or "Redis 8.8 or later")

@@ -16,10 +16,14 @@ time, so removing the lag would shorten them. Hence two rules:
 * The leader catches up with the wall clocks only while no deadline is pending (`_catch_up`).
 * Each node records the lag on its disk. If all nodes were down, the wall clocks measure the downtime, and the recorded
   lag is preserved (`_init_from_wall_clocks`).
+
+A larger difference from the wall clocks, in either direction, is not removed but logged as an offset (`_correct`).
+Cluster time plus that offset is the *Unix time* that clients see.
 """
 
 from __future__ import annotations
 
+import logging
 import math
 import struct
 from collections.abc import Callable
@@ -30,12 +34,15 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.marks import mark
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
+from fastkv.node.clocks.correction import CORRECTION_MIN_VERSION, TOLERATED_ERROR_MS, Correction, becomes_plausible
 from fastkv.node.clocks.deadlines import Deadlines
 from fastkv.node.clocks.outages import Outages
 from fastkv.node.clocks.peer_clocks import PeerClocks
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, LagRecord
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
+
+log = logging.getLogger(__name__)
 
 _MS: Final = 1_000_000
 LAG_MARGIN_MS = 100
@@ -65,6 +72,8 @@ class _Report(NamedTuple):
     time_ms: int
     wall_ms: int
     sent_ns: int
+    transit_ms: int
+    """How much earlier they can have been sent."""
 
 
 class ClusterTime:
@@ -112,6 +121,7 @@ class ClusterTime:
         self.before_expiry: Callable[[], None] = lambda: None
         """Called before each time entry. It may still `extend_grace`."""
         self._outages = Outages()
+        self._correction = Correction()
         self.is_standby = False
         """Whether the cluster replays another's log. It then has no time of its own, and proposes no writes."""
 
@@ -121,9 +131,24 @@ class ClusterTime:
         guess = self._count_ns() // _MS if self._term else self._wall_ms() - self.recorded_lag_ms
         return max(guess, self._machine.table.leases.time_ms)
 
+    @property
+    def offset_ms(self) -> int:
+        """Unix time minus cluster time."""
+        return self._machine.table.leases.offset_ms
+
+    @property
+    def unix_ms(self) -> int:
+        """The cluster's Unix time, against which absolute times are evaluated."""
+        return self.now_ms + self.offset_ms
+
+    @property
+    def skew_ms(self) -> int:
+        """How far this node's wall clock is ahead of the cluster's Unix time; 0 while that is unknown."""
+        return self._wall_ms() - self.unix_ms if self._term else 0
+
     def next_unique_us(self) -> int:
-        """Return cluster time in microseconds, and more than the previous call did, unless the time was far ahead."""
-        now_us = max(self.now_ms * 1000, self._count_ns() // 1000 if self._term else 0)
+        """Return Unix time in microseconds, and more than the previous call did, unless the time was far ahead."""
+        now_us = max(self.now_ms * 1000, self._count_ns() // 1000 if self._term else 0) + self.offset_ms * 1000
         self._unique_us = self._unique_us + 1 if 0 <= self._unique_us - now_us < MAX_HIDDEN_STEP_US else now_us
         return self._unique_us
 
@@ -169,7 +194,8 @@ class ClusterTime:
         wall_ms = time_ms if clocks is None else clocks.wall_ms
         # A peer that still uses an outdated leader's time must not push the estimate ahead.
         guess_ms = min(time_ms, self.now_ms) if 0 < term < self._written_term else time_ms
-        self._reports[node_id] = _Report(guess_ms, wall_ms, self._clock() - age.least_ns)
+        transit_ms = 0 if age.most_ns is None else (age.most_ns - age.least_ns) // _MS
+        self._reports[node_id] = _Report(guess_ms, wall_ms, self._clock() - age.least_ns, transit_ms)
         if term < max(1, self._term, self._written_term):
             return
         raft, time_ns = self._raft, time_ms * _MS + age.least_ns
@@ -209,6 +235,7 @@ class ClusterTime:
         """
         self._count_from(max(time_ns, (self._machine.table.leases.time_ms + 1) * _MS), self._raft.term)
         self._caught_up_ns = self._at_ns
+        self._correction.reset()
         if self._has_pausable_leases:
             self._outages.take_over(self.now_ms, self._machine.table.leases.time_ms)
         self._record_lag()
@@ -223,6 +250,7 @@ class ClusterTime:
         if self.can_propose:
             self._count_from(self._count_ns(), self._term)      # limits the drift discount after a step-down
             self._catch_up(now)
+            self._correct(now)
         elif self._is_new_leader:
             if self._term:
                 self._take_over(self._count_ns())
@@ -265,12 +293,20 @@ class ClusterTime:
 
     def _init_from_wall_clocks(self, now: int) -> None:
         """Initialize the time when no node knows it, once a majority has reported its estimate."""
-        time_ms = self._median_ms(now, wall_clocks=not self._deadlines.any_pending(self.now_ms))
-        if time_ms is not None:
-            slots = self._machine.table.slots
-            if slots is not None and slots.record.lag_ms:       # a new shard's nodes may not have recorded it yet
-                time_ms = min(time_ms, (self._median_ms(now, wall_clocks=True) or time_ms) - slots.record.lag_ms)
-            self._take_over(time_ms * _MS)
+        wall_ms = self._median_ms(now, wall_clocks=True)
+        estimate_ms = self._median_ms(now, wall_clocks=False)
+        if wall_ms is None or estimate_ms is None:
+            return
+        table = self._machine.table
+        time_ms = wall_ms - self.offset_ms
+        if self._deadlines.any_pending(self.now_ms):
+            time_ms = min(time_ms, estimate_ms)
+            if table.leases.time_ms > 1 and becomes_plausible(table.leases.time_ms + self.offset_ms, wall_ms):
+                time_ms = 0     # the clocks cannot measure this downtime; 1 is the time of data imported from etcd
+        if table.slots is not None and table.slots.record.lag_ms:   # a new shard's nodes may not have recorded it yet
+            time_ms = min(time_ms, wall_ms - table.slots.record.lag_ms)
+        self._take_over(time_ms * _MS)
+        self._correct(now, is_urgent=True)
 
     def _catch_up(self, now: int) -> None:
         """Move the leader's time towards the wall clocks, if no deadline is pending or about to be applied.
@@ -285,46 +321,91 @@ class ClusterTime:
             return
         allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
         wall_ms = self._median_ms(now, wall_clocks=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
-        lag_ms = 0 if wall_ms is None else wall_ms - self.now_ms
+        lag_ms = 0 if wall_ms is None else wall_ms - self.unix_ms
+        if lag_ms > CATCH_UP_LIMIT_MS and self.version >= CORRECTION_MIN_VERSION:
+            return      # unlike these steps, a correction can be undone
         if lag_ms > TOLERATED_LAG_MS and not self._deadlines.any_pending(self.now_ms):
             self._count_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
             self._caught_up_ns = self._at_ns
             self._gossip.broadcast_soon()
+
+    def _correct(self, now: int, *, is_urgent: bool = False) -> None:
+        """Propose a new offset if the wall clocks of a majority are all ahead of Unix time, or all behind it."""
+        if self.version < CORRECTION_MIN_VERSION or self._machine.is_pinned or self._machine.checkpointer.over_limit:
+            return
+        unix_ms = self.unix_ms
+        error_ms = self._clock_error_ms(now, unix_ms)
+        if not self._correction.is_due(unix_ms, error_ms, self._clock() // _MS, is_urgent=is_urgent):
+            return
+        offset_ms = self.offset_ms + error_ms
+        if abs(offset_ms) < TOLERATED_ERROR_MS // 2:        # the clocks are back, and so are the absolute deadlines
+            offset_ms = 0
+        try:
+            self.propose_time(offset_ms=offset_ms)
+        except (NotLeader, Overloaded, Transferring):
+            return      # the next tick or the next leader retries
+        self._correction.reset()
+        log.warning(
+            "correcting the cluster's time by %+.1f s to match the voters' clocks; pending TTLs keep their durations",
+            error_ms / 1000,
+        )
+
+    def _clock_error_ms(self, now: int, unix_ms: int) -> int:
+        """Return how far at least the wall clocks of a majority are ahead of `unix_ms`; negative if they are behind."""
+        majority = len(self._raft.membership.voters) // 2 + 1
+        readings = self._read_voters(now, wall_clocks=True)
+        if len(readings) < majority:
+            return 0
+        earliest = sorted([time_ms for time_ms, _ in readings])
+        latest = sorted([time_ms + transit_ms for time_ms, transit_ms in readings])
+        if latest[majority - 1] < unix_ms - TOLERATED_ERROR_MS:
+            return earliest[majority - 1] - unix_ms
+        return max(0, earliest[-majority] - unix_ms)
 
     def _median_ms(self, now: int, *, wall_clocks: bool) -> int | None:
         """Return the latest time that a majority of the voters' wall clocks, or of their estimates, has reached.
 
         A minority of the clocks can be ahead by any amount without effect. Returns None until a majority has reported.
         """
+        majority = len(self._raft.membership.voters) // 2 + 1
+        times = sorted([time_ms for time_ms, _ in self._read_voters(now, wall_clocks=wall_clocks)])
+        return times[-majority] if len(times) >= majority else None
+
+    def _read_voters(self, now: int, *, wall_clocks: bool) -> list[tuple[int, int]]:
+        """Return a lower bound on each reporting voter's wall clock or estimate, and how much later it can be."""
         voters, now_ns = self._raft.membership.voters, self._clock()
-        times = [self._wall_ms() if wall_clocks else self.now_ms] if self._raft.node_id in voters else []
+        readings = [(self._wall_ms() if wall_clocks else self.now_ms, 0)] if self._raft.node_id in voters else []
         for voter in voters:
             report = self._reports.get(voter)
             if report is not None and self._gossip.status_of(voter, now) is not None:
                 passed_ms = int((now_ns - report.sent_ns) * (1 - self._drift)) // _MS
-                times.append((report.wall_ms if wall_clocks else report.time_ms) + passed_ms)
-        middle = len(times) - 1 - len(voters) // 2
-        return sorted(times)[middle] if middle >= 0 else None
+                readings.append(((report.wall_ms if wall_clocks else report.time_ms) + passed_ms, report.transit_ms))
+        return readings
 
     @property
     def recorded_lag_ms(self) -> int:
-        """An upper bound on how far cluster time lags this node's wall clock."""
+        """An upper bound on how far cluster time lags this node's wall clock; negative if the offset is."""
         lag_ms = self._lag_record.lag_ms
-        return LAG_MARGIN_MS if lag_ms is None else lag_ms
+        return self.offset_ms + LAG_MARGIN_MS if lag_ms is None else lag_ms
 
     def _record_lag(self) -> None:
-        """Keep the recorded lag above the actual one, by half a margin to two margins."""
+        """Keep the recorded lag above the actual one, by half a margin to two margins.
+
+        It includes the offset, because a node that restarts has to estimate before it has applied its log.
+        """
         if self._term:
-            lag_ms = max(0, self._wall_ms() - self.now_ms)
-            if not LAG_MARGIN_MS // 2 <= self.recorded_lag_ms - lag_ms <= 2 * LAG_MARGIN_MS:
+            lag_ms = max(self.offset_ms, self._wall_ms() - self.now_ms)
+            saved_ms = LAG_MARGIN_MS if self._lag_record.lag_ms is None else self._lag_record.lag_ms
+            if not LAG_MARGIN_MS // 2 <= saved_ms - lag_ms <= 2 * LAG_MARGIN_MS:
                 self._lag_record.save(lag_ms + LAG_MARGIN_MS)
 
     # -- time entries and expiry ---------------------------------------------------------------------------------------
 
-    def propose_time(self, max_keys: int = 0) -> None:
+    def propose_time(self, max_keys: int = 0, *, offset_ms: int | None = None) -> None:
         """Propose a time entry, ahead of a command that depends on the current time. Requires `can_propose`.
 
-        If `max_keys` is nonzero, the entry expires at most that many keys. Raises the same errors as `Raft.propose`.
+        If `max_keys` is nonzero, the entry expires at most that many keys. With `offset_ms`, it also sets the offset.
+        Raises the same errors as `Raft.propose`.
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
@@ -339,7 +420,8 @@ class ClusterTime:
         else:
             self._grace_from_ms = 0
         nbytes = 24 if outage_ms else 16 if grace_ms else 12 if max_keys else 8     # older versions lack later fields
-        builder.append(Kind.ENTRY_TIME, struct.pack("<QIIQ", now_ms, limit, grace_ms, outage_ms)[:nbytes])
+        body = struct.pack("<QIIQq", now_ms, limit, grace_ms, outage_ms, offset_ms or 0)
+        builder.append(Kind.ENTRY_TIME, body[:nbytes] if offset_ms is None else body)
         self._last_index, _ = self._raft.propose(builder.take())
         self._outages.proposed(now_ms)
         self._last_ms, self._grants_index = self._last_ms if is_pinned else now_ms, None

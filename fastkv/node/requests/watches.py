@@ -22,6 +22,7 @@ from fastkv._core.marks import mark
 from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.changes.watch_index import WatchGroup, WatchIndex
 from fastkv._core.state.shards.slots import Slots, moved_message
+from fastkv._core.unix_time import shift_events
 from fastkv.kv.change_history import ChangeRun
 from fastkv.kv.state_machine import StateMachine
 from fastkv.shard_map import slot_of, slot_of_range
@@ -244,7 +245,7 @@ class WatchRegistry:
         if any(group.stopped_at for group in groups):
             self._dissolve([group for group in groups if group.stopped_at])
         for group in groups:
-            events = group.take()
+            events = self._take_events(group)
             if not group.watches:
                 continue
             delivery = self._mergeable.get(group)
@@ -255,6 +256,9 @@ class WatchRegistry:
                 delivery = Delivery(group, list(group.watches), self._synced_revision, revision, events)
                 self._mergeable[group] = delivery
                 self._enqueue(delivery)
+
+    def _take_events(self, group: WatchGroup) -> bytes:
+        return shift_events(group.take(), self._machine.table.leases.offset_ms)
 
     def _dissolve(self, groups: list[WatchGroup]) -> None:
         """Let the watches of these groups catch up from the synced revision."""
@@ -332,7 +336,7 @@ class WatchRegistry:
         revision = past.catch_up(changes.history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
         if revision == watch.delivered_revision and not past.stopped_at:        # the remaining revisions have no events
             revision = changes.last
-        if events := past.take():
+        if events := self._take_events(past):
             self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
         else:
             watch.delivered_revision = revision

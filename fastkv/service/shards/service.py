@@ -198,7 +198,7 @@ class ShardService:
             else:
                 deliver(status, response)
 
-        submit({**request, "time_ms": self._node.time.now_ms}, changed)
+        submit({**request, "time_ms": self._node.time.unix_ms}, changed)
 
     async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:
         unreached = list(self.topology.remotes)

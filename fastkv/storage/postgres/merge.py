@@ -25,8 +25,11 @@ BATCH_CHARACTERS = 256 << 10
 
 def merge_changes(connection: psycopg.Connection, tables: Tables, changes: Changes) -> None:
     """Apply changes, in which each key occurs once, to `kv`, `kv_extended` and `state`."""
-    plain = _TableWriter(connection, "kv", ("key",), Row._fields)
-    extended = _TableWriter(connection, "kv_extended", ("db", "key_hash"), ("db", "key_hash", "type", *Row._fields))
+    merge_state(connection, tables, changes.system_records())
+    offset_ms = tables.read_offset_ms()
+    extended_columns = ("db", "key_hash", "type", *Row._fields)
+    plain = _TableWriter(connection, "kv", ("key",), Row._fields, offset_ms)
+    extended = _TableWriter(connection, "kv_extended", ("db", "key_hash"), extended_columns, offset_ms)
     # A key of database 0 moves to the other table when its type changes.
     may_be_typed = tables.has_extended_rows_in_db0()
 
@@ -54,11 +57,13 @@ def merge_changes(connection: psycopg.Connection, tables: Tables, changes: Chang
             merge(key, None)
     plain.flush()
     extended.flush()
-    merge_state(connection, changes.system_records())
 
 
-def merge_state(connection: psycopg.Connection, records: Items) -> None:
-    """Apply changes to the table `state`."""
+def merge_state(connection: psycopg.Connection, tables: Tables, records: Items, *, replace: bool = False) -> None:
+    """Apply changes to the table `state`, or replace its rows. Keep `ends_at` in Unix time if the offset changes."""
+    offset_ms = tables.read_offset_ms()
+    if replace:
+        connection.execute("DELETE FROM state")
     state = _TableWriter(connection, "state", ("key",), ("key", "record"))
     for key, record in records:
         if record is None:
@@ -66,18 +71,29 @@ def merge_state(connection: psycopg.Connection, records: Items) -> None:
         else:
             state.put((HEX_PREFIX + key.hex(), HEX_PREFIX + record.hex()), 2 * (len(key) + len(record)))
     state.flush()
+    if change_ms := tables.read_offset_ms() - offset_ms:
+        for table in ("kv", "kv_extended") if tables.is_extended else ("kv",):
+            connection.execute(f"UPDATE {table} SET ends_at = {_shift_ends_at(change_ms)} WHERE ends_at IS NOT NULL")
+
+
+def _shift_ends_at(offset_ms: int) -> str:
+    """Return SQL that adds an offset to `ends_at`. Days are added in UTC, in which they all have the same length."""
+    days, milliseconds = divmod(offset_ms, 86_400_000)
+    return f"(ends_at AT TIME ZONE 'UTC' + interval '{days:+} days {milliseconds:+} milliseconds') AT TIME ZONE 'UTC'"
 
 
 class _TableWriter:
     """Batches the upserts and deletions of one table. `characters` is the approximate size of a row's text."""
 
     def __init__(
-        self, connection: psycopg.Connection, table: str, primary_key: Sequence[str], columns: Sequence[str]
-    ) -> None:
+        self, connection: psycopg.Connection, table: str, primary_key: Sequence[str], columns: Sequence[str],
+        offset_ms: int = 0,
+    ) -> None:  # fmt: skip
         self._connection = connection
         self._primary_key, self._columns = primary_key, columns
         source = f"json_populate_recordset(NULL::{table}, %(rows)s::json)"
         names, key_names = ", ".join(columns), ", ".join(primary_key)
+        values = names.replace("ends_at", _shift_ends_at(offset_ms)) if offset_ms else names
         assignments = ", ".join(f"{column} = excluded.{column}" for column in columns if column not in primary_key)
         # The arrays make PostgreSQL use the index. They match exactly the wanted rows only if there is one column.
         conditions = [f"{column} = ANY (ARRAY(SELECT DISTINCT {column} FROM {source}))" for column in primary_key]
@@ -85,7 +101,7 @@ class _TableWriter:
             conditions.append(f"({key_names}) IN (SELECT {key_names} FROM {source})")
         self._delete = f"DELETE FROM {table} WHERE {' AND '.join(conditions)}"
         self._upsert = (
-            f"INSERT INTO {table} ({names}) SELECT {names} FROM {source} "
+            f"INSERT INTO {table} ({names}) SELECT {values} FROM {source} "
             f"ON CONFLICT ({key_names}) DO UPDATE SET {assignments}"
         )
         self._written: list[dict[str, Any]] = []

@@ -107,8 +107,7 @@ class PostgresMirror:
                 merge_changes(connection, tables, full_state)
             elif before.applied_index < stored.applied_index < meta.applied_index:
                 # A lease or session that was both created and removed since `before` is not in `changes`.
-                connection.execute("DELETE FROM state")
-                merge_state(connection, full_state.system_records())
+                merge_state(connection, tables, full_state.system_records(), replace=True)
             # The tables are current if nothing has changed, or if the node crashed before it wrote its own file.
             if stored is None or stored.applied_index < meta.applied_index:
                 merge_changes(connection, tables, changes)

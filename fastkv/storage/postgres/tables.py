@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import psycopg
 
 from fastkv._core.internal_key import internal_key
+from fastkv._core.state.leases import TIME_KEY, stored_offset_ms
 from fastkv._core.state.state_hash import hash_of
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import Changes, StoreMeta
@@ -88,6 +89,11 @@ class Tables:
         found = self._connection.execute("SELECT record FROM state WHERE key = %s", (KEY_COUNTS_KEY,)).fetchone()
         return count_user_keys(meta, found[0] if found else None)
 
+    def read_offset_ms(self) -> int:
+        """Return what `ends_at` adds to each deadline, to show it in Unix time."""
+        found = self._connection.execute("SELECT record FROM state WHERE key = %s", (TIME_KEY,)).fetchone()
+        return stored_offset_ms(found[0] if found else None)
+
     def describe_use(self) -> str:
         """Say what to do about a node that is writing the schema. Return an empty string if none is."""
         advice = "stop it, or restore from a dump of it"
@@ -110,9 +116,10 @@ class Tables:
 
     def _records(self) -> Iterator[tuple[bytes, bytes]]:
         sources = [("kv", "0, 0", "key"), ("kv_extended", "db, type", "db, key")]
+        # The text of a timestamp depends on the session's TimeZone and DateStyle; a number does not.
+        deadline_ms = f"(extract(epoch FROM ends_at) * 1000)::bigint - ({self.read_offset_ms()})"
         for table, db_and_type, order in sources if self.is_extended else sources[:1]:
-            # The text of a timestamp depends on the session's TimeZone and DateStyle; a number does not.
-            columns = f"{db_and_type}, {', '.join(Row._fields[:-1])}, (extract(epoch FROM ends_at) * 1000)::bigint"
+            columns = f"{db_and_type}, {', '.join(Row._fields[:-1])}, {deadline_ms}"
             query = f"SELECT {columns} FROM {table} WHERE octet_length(value)"
             yield from self._fetch(f"{query} <= {LARGE_VALUE_BYTES} ORDER BY {order}", FETCH_ROWS)
             yield from self._fetch(f"{query} > {LARGE_VALUE_BYTES}", FETCH_LARGE_ROWS)

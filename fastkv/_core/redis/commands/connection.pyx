@@ -32,7 +32,7 @@ cdef int echo(Context c, Arguments arguments) except -1:
 
 cdef int time(Context c, Arguments arguments) except -1:
     """Read the clock for each call: all requests of an entry share `now_ms`, but scripts use TIME as a unique ID."""
-    cdef int64_t now_us = c.workspace.now_ms * 1000 if c.shared.clock is None else c.shared.clock()
+    cdef int64_t now_us = c.workspace.unix_ms() * 1000 if c.shared.clock is None else c.shared.clock()
     c.workspace.uses_time = True    # the entry carries the time, so that the next leader continues after it
     c.reply.array(2)
     c.reply.bulk(format_integer(now_us // 1_000_000))

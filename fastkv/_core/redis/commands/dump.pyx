@@ -77,7 +77,8 @@ cdef int dump(Context c, Arguments arguments) except -1:
         return c.reply.null()
     cdef Payload payload = Payload()
     payload.c, payload.chunks = c, []
-    RdbWriter(payload.add, c.workspace, target=dump_target).write_payload(value.key_type, value.data)
+    writer = RdbWriter(payload.add, c.workspace, target=dump_target, offset_ms=c.workspace.table.leases.offset_ms)
+    writer.write_payload(value.key_type, value.data)
     return c.reply.bulk(b"".join(payload.chunks))
 
 
@@ -107,7 +108,7 @@ def _checked_rows(Context c, rows):
         yield row
 
 
-cdef int add_element(Collection target, tuple row) except -1:
+cdef int add_element(Context c, Collection target, tuple row) except -1:
     cdef bytes element = row[0]
     if target.key_type == KeyType.TYPE_LIST:
         return target.items.insert_at(target.items.count, b"", element)
@@ -118,7 +119,7 @@ cdef int add_element(Collection target, tuple row) except -1:
     cdef bytes name = hashed(element), value = row[1]
     if len(row) > 2:
         require(0 < int(row[2]) <= last_field_deadline_ms())
-        set_field_deadline(target, name, int(row[2]))
+        set_field_deadline(target, name, c.workspace.from_unix(int(row[2])))
     return require(set_in_order(target, borrow(name), borrow(value)))
 
 
@@ -178,7 +179,7 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
         stream.save()
     else:
         for row in rows:
-            add_element(target, row)
+            add_element(c, target, row)
         require(target.items.count > 0)
         target.save()
     return require(not cursor.left_bytes)
@@ -225,7 +226,9 @@ cdef int restore(Context c, Arguments arguments) except -1:
     deadline_ms = to_integer(arguments.at(2))
     if deadline_ms < 0:
         raise ReplyError(b"ERR Invalid TTL value, must be >= 0")
-    if deadline_ms and not options.is_absolute:
+    if options.is_absolute:
+        deadline_ms = c.workspace.from_unix(deadline_ms)
+    elif deadline_ms:
         deadline_ms = now_ms + min(deadline_ms, INT64_MAX - now_ms)
     c.writable(key)
     try:

@@ -39,7 +39,7 @@ cdef int64_t deadline_for(Context c, int64_t time, int form) except? -1:
         time *= 1000
     if time > INT64_MAX - base_ms:
         raise invalid_time(c)
-    return time + base_ms
+    return c.workspace.from_unix(time) if form & ABSOLUTE else time + base_ms
 
 
 cdef int64_t to_deadline_ms(Context c, Key text, int form) except -1:
@@ -150,7 +150,9 @@ cdef int report(Context c, Key key, int form) except -1:
     time_ms = deadline_of(value)
     if not time_ms:
         return c.reply.integer(-1)
-    if not form & ABSOLUTE:
+    if form & ABSOLUTE:
+        time_ms = c.workspace.to_unix(time_ms)
+    else:
         time_ms = max(time_ms - <int64_t>c.workspace.now_ms, 0)
     return c.reply.integer(time_ms if form & IN_MS else (time_ms + 500) // 1000)
 

@@ -62,7 +62,7 @@ cdef int64_t to_deadline(Context c, Key text, int form) except -1:
         raise ReplyError(b"ERR invalid expire time, must be >= 0")
     if time > (last_field_deadline_ms() - base_ms) // unit_ms:
         raise ReplyError(b"ERR invalid expire time in '%b' command" % c.command.name)
-    return base_ms + time * unit_ms
+    return c.workspace.from_unix(time * unit_ms) if form & ABSOLUTE else base_ms + time * unit_ms
 
 
 cdef list parse_names(Arguments arguments):
@@ -176,7 +176,9 @@ cdef int httl(Context c, Arguments arguments) except -1:
     c.reply.array(len(names))
     for name in names:
         time_ms = deadline_of(fields, name)
-        if time_ms > 0 and not form & ABSOLUTE:
+        if form & ABSOLUTE:
+            time_ms = c.workspace.to_unix(time_ms)
+        elif time_ms > 0:
             time_ms = max(0, time_ms - <int64_t>c.workspace.now_ms)
         c.reply.integer(time_ms if time_ms < 0 or form & IN_MS else (time_ms + 999) // 1000)
     return 0

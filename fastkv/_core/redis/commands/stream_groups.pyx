@@ -98,7 +98,7 @@ cdef inline Py_ssize_t size(Span span) noexcept:
 
 
 cdef inline int64_t elapsed_ms(Context c, int64_t since_ms) noexcept:
-    return max(<int64_t>c.workspace.now_ms - since_ms, 0)
+    return max(c.workspace.unix_ms() - since_ms, 0)
 
 
 cdef int finish_array(Reply reply, Py_ssize_t start, Py_ssize_t count) except -1:
@@ -225,7 +225,7 @@ cdef int deliver_new(Context c, ReadRequest request, Group group) except -1:
         group.advance(item[0])
         if not request.no_ack:
             pending = new_pending(item[0])
-            pending.delivered_ms = c.workspace.now_ms
+            pending.delivered_ms = c.workspace.unix_ms()
             group.assign(pending, consumer)
     return group.store()
 
@@ -244,7 +244,7 @@ cdef int deliver_again(Context c, ReadRequest request, Group group, bytes entry_
         fields = group.stream.entries.get(pending.entry_id)
         write_entry(c.reply, pending.entry_id, fields)
         if fields is not None:
-            pending.delivered_ms, pending.deliveries = c.workspace.now_ms, incremented(pending.deliveries)
+            pending.delivered_ms, pending.deliveries = c.workspace.unix_ms(), incremented(pending.deliveries)
             group.assign(pending, consumer)
     return 0
 
@@ -383,7 +383,7 @@ cdef int transfer(Context c, Claim claim, Group group, Pending pending, Consumer
 
 cdef bytes parse_claim(Context c, Arguments arguments, Py_ssize_t i, Claim* claim):
     """Parse the options of XCLAIM, which start at `i`, and return its LASTID."""
-    cdef int64_t idle_ms, now_ms = c.workspace.now_ms
+    cdef int64_t idle_ms, now_ms = c.workspace.unix_ms()
     cdef bytes last_id = MIN_ID
     cdef Key word
     cdef bint has_value
@@ -412,7 +412,7 @@ cdef bytes parse_claim(Context c, Arguments arguments, Py_ssize_t i, Claim* clai
 
 cdef int xclaim(Context c, Arguments arguments) except -1:
     cdef Group group = open_group(c, arguments)
-    cdef Claim claim = Claim(0, c.workspace.now_ms, -1, False, False)
+    cdef Claim claim = Claim(0, c.workspace.unix_ms(), -1, False, False)
     cdef Py_ssize_t i, claimed = 0, reply_start = c.reply.length
     cdef Consumer consumer
     cdef bytes entry_id, last_id
@@ -467,7 +467,7 @@ cdef int64_t parse_autoclaim(Arguments arguments, Claim* claim) except -1:
 
 
 cdef int xautoclaim(Context c, Arguments arguments) except -1:
-    cdef Claim claim = Claim(0, c.workspace.now_ms, -1, False, False)
+    cdef Claim claim = Claim(0, c.workspace.unix_ms(), -1, False, False)
     claim.min_idle_ms = to_integer(arguments.at(4), b"ERR Invalid min-idle-time argument for XAUTOCLAIM")
     cdef bytes entry_id, start = to_start(arguments[5])
     cdef int64_t count = parse_autoclaim(arguments, &claim), attempts = count * ATTEMPTS_PER_CLAIM

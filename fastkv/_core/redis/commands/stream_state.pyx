@@ -500,7 +500,7 @@ cdef class Group:
 
     cdef Consumer touch_consumer(self, bytes name):
         cdef Context c = self.stream.c
-        cdef int64_t now_ms = c.workspace.now_ms
+        cdef int64_t now_ms = c.workspace.unix_ms()
         cdef Consumer consumer = self.find_consumer(name)
         if consumer is None:
             c.notify(self.stream.collection.key, EVENT_XGROUP_CREATECONSUMER)
@@ -511,7 +511,7 @@ cdef class Group:
         return consumer
 
     cdef int mark_active(self, Consumer consumer) except -1:
-        consumer.seen_ms = consumer.active_ms = self.stream.c.workspace.now_ms
+        consumer.seen_ms = consumer.active_ms = self.stream.c.workspace.unix_ms()
         return store_consumer(self, consumer)
 
     cdef Py_ssize_t delete_consumer(self, Consumer consumer) except -1:

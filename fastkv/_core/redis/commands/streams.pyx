@@ -178,8 +178,8 @@ cdef Id choose_id(Context c, Id last, AddOptions options) except *:
     if ms == UINT64_MAX and sequence == UINT64_MAX:
         raise ReplyError(b"ERR The stream has exhausted the last possible ID, unable to add more items")
     if options.entry_id is None:
-        if c.workspace.now_ms > ms:
-            return Id(c.workspace.now_ms, 0)
+        if <uint64_t>c.workspace.unix_ms() > ms:
+            return Id(c.workspace.unix_ms(), 0)
         return Id(ms + (sequence == UINT64_MAX), sequence + 1)
     if options.any_sequence and decode_id(options.entry_id).ms == ms and sequence < UINT64_MAX:
         return Id(ms, sequence + 1)

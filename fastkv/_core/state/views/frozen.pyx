@@ -39,6 +39,7 @@ cdef class FrozenKeyspace(Keyspace):
         self.slots, self.payload = table.slots, WriteBuffer()
         self.leases = Leases()      # only for the log's time
         self.leases.set_time(table.leases.time_ms)
+        self.leases.set_offset(table.leases.offset_ms)
         self.leases.settled_ms = table.leases.settled_ms
 
     def close(self):
