@@ -592,7 +592,7 @@ paths:
         - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/Redirect"
         - {name: prefix, in: query, description: Watch keys with this prefix, schema: {type: string}}
-        - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 4096}}
+        - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 65000}}
         - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
         - name: from
@@ -1223,8 +1223,8 @@ components:
       name: key
       in: path
       required: true
-      description: 1 to 4,096 arbitrary bytes, percent-encoded; "/" and ":" need no encoding
-      schema: {type: string, minLength: 1, maxLength: 4096}
+      description: 1 to 65,000 arbitrary bytes, percent-encoded; "/" and ":" need no encoding
+      schema: {type: string, minLength: 1, maxLength: 65000}
     Db:
       name: db
       in: query

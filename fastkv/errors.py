@@ -116,7 +116,7 @@ class RequestError(FastKVError):
 
 
 class InvalidKey(RequestError):
-    """Invalid key: a key must be 1 to 4,096 bytes."""
+    """Invalid key: a key must be 1 to 65,000 bytes."""
 
     code = "INVALID_KEY"
 
@@ -140,7 +140,7 @@ class TooLarge(RequestError):
 
 
 class KeyTooLarge(TooLarge):
-    """The key is too large: the limit is 4,096 bytes."""
+    """The key is too large: the limit is 65,000 bytes."""
 
     code = "KEY_TOO_LARGE"
 

@@ -184,7 +184,8 @@ cpdef enum:
     COMMAND_HEADER_BYTES = 4
     RECORD_HEADER_BYTES = 32
     RESULT_BYTES = 16
-    MAX_KEY_BYTES = 4096
+    MAX_KEY_BYTES = 65_000          # with its database, or in a cursor, its length must fit a u16 (docs/adr/0119)
+    OLD_KEY_BYTES = 4096            # the limit before LARGE_KEY_MIN_VERSION
     MAX_SHORT_KEY_BYTES = 511       # LMDB's limit, and fastkv's before LONG_KEY_MIN_VERSION
     DEFAULT_DATABASES = 16
     PRIVATE_DB = 255                # the server's own key space; clients' databases have lower numbers
@@ -209,7 +210,8 @@ cpdef enum:
     MAX_KEYS_PER_ENTRY = 25_000     # keys per lease, deleted by one entry, or read by one comparison
     MAX_BYTES_PER_ENTRY = 64 << 20  # record bytes that one entry deletes by range; the history keeps them
 
-    MAX_LEASES = 1_000_000
+    SMALLER_VALUE_BYTES = 256 << 20     # the highest `limits.value_bytes` before LARGE_VALUE_MIN_VERSION
+    OLD_LEASES = 1_000_000          # the limit before MANY_LEASES_MIN_VERSION, and its minimum since
     OPEN_SESSION = 1                # first byte of a SESSION request and of its entry
     MAX_SESSIONS = 65536
     SESSION_WINDOW = 1024           # number of recent results saved per session
@@ -242,3 +244,6 @@ cpdef enum:
     PIPELINING_MIN_VERSION = 9            # ENTRY_EFFECTS that build on entries in flight, and ClientFlag.RESUMES
     LIMITS_MIN_VERSION = 9                # `RequestLimits`, TXN_WIDE, and the grace period of ENTRY_TIME
     SHARDS_MIN_VERSION = 10               # SHARD, ENTRY_SHARDS and ENTRY_COPY
+    LARGE_KEY_MIN_VERSION = 11            # keys and range ends longer than OLD_KEY_BYTES
+    LARGE_VALUE_MIN_VERSION = 11          # values longer than SMALLER_VALUE_BYTES
+    MANY_LEASES_MIN_VERSION = 11          # the number of leases follows `RequestLimits`

@@ -2,7 +2,9 @@
 #
 # The constants and functions here decide the results of logged commands, so a change needs a protocol version.
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t
+
+from fastkv._core.codes cimport LARGE_VALUE_MIN_VERSION, OLD_LEASES, OLD_VALUE_BYTES, SMALLER_VALUE_BYTES
 
 
 cpdef enum Limit:                   # results in the log carry these numbers
@@ -22,10 +24,12 @@ cpdef enum Limit:                   # results in the log carry these numbers
     RANGES_MEMORY = 14
     MESSAGE_SIZE = 15
     DISK_SPACE = 16
+    LEASE_COUNT = 17
 
 
 cdef enum:
     KEY_MEMORY = 256                # for a changed key in the memtable and the history, besides its bytes
+    LEASE_BYTES = 100               # for a lease without keys
     COPIES = 4                      # of each written byte: in the request, the log, the memtable and the history
     STORE_PAGE_BYTES = 4096
     MAX_DIRTY_BYTES = 512 << 20     # LMDB holds at most this much of a checkpoint in memory
@@ -40,6 +44,7 @@ cdef struct Limits:
     int64_t duration_ms
     int64_t entry_bytes
     bint is_agreed
+    uint8_t version                 # the cluster's protocol version as of the last applied entry
 
 
 # Return the memory for changing `keys` keys and writing `nbytes`.
@@ -58,6 +63,15 @@ cdef inline int64_t dirty_memory(const Limits* limits, int64_t keys, int64_t sto
     return max(0, dirty_bytes - max(limits.memory_bytes // 2, <int64_t>MIN_FREE_DIRTY_BYTES))
 
 
+# Return the size of the largest value that the cluster's protocol version allows.
+cdef inline int64_t version_value_bytes(const Limits* limits) noexcept nogil:
+    if not limits.is_agreed:
+        return OLD_VALUE_BYTES
+    if limits.version < LARGE_VALUE_MIN_VERSION:
+        return SMALLER_VALUE_BYTES
+    return INT64_MAX
+
+
 # Return the maximum of a limit. For the limits that are not part of `Limits`, return 0.
 cdef inline int64_t allowed(const Limits* limits, Limit limit) noexcept nogil:
     if limit == Limit.REQUEST_MEMORY or limit == Limit.LEASE_MEMORY:
@@ -66,6 +80,8 @@ cdef inline int64_t allowed(const Limits* limits, Limit limit) noexcept nogil:
         return limits.duration_ms
     if limit == Limit.ENTRY_SIZE:
         return limits.entry_bytes
+    if limit == Limit.LEASE_COUNT:
+        return max(limits.memory_bytes // LEASE_BYTES, <int64_t>OLD_LEASES)
     if limit == Limit.INTERMEDIATE_MEMORY:
         return limits.memory_bytes // 2
     return limits.memory_bytes // 4 if limit == Limit.REPLY_SIZE or limit == Limit.SCRIPT_MEMORY else 0

@@ -22,6 +22,7 @@ class Limit(IntEnum):
     RANGES_MEMORY = 14
     MESSAGE_SIZE = 15
     DISK_SPACE = 16
+    LEASE_COUNT = 17
 
 class RequestLimits(NamedTuple):
     memory_bytes: int = ...

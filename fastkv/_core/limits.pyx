@@ -5,7 +5,7 @@ the lowest of the members' settings in the membership (`node/cluster/versions.py
 applies the fixed limits of protocol version 8, which are in `codes.pxd`.
 """
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport UINT8_MAX, int64_t
 
 import logging
 import time
@@ -32,6 +32,9 @@ cdef dict TEXTS = {
     Limit.LEASE_MEMORY: (
         "too many keys: deleting those of the lease would need {:,} bytes of memory", "limits.request_memory_bytes",
         "grant another lease, or raise the setting on every node"),
+    Limit.LEASE_COUNT: (
+        "too many leases: the cluster would have {:,}", "a hundredth of limits.request_memory_bytes",
+        "revoke some, or raise the setting on every node"),
     Limit.REPLY_SIZE: (
         "reply too large: it has at least {:,} bytes", "a quarter of limits.request_memory_bytes", READ_LESS),
     Limit.SCRIPT_MEMORY: (
@@ -75,5 +78,5 @@ cpdef bytes refusal(Limit limit, int64_t measured, int64_t maximum):
 
 def maximum_of(limits, Limit limit):
     """Return the maximum of a limit that derives from the `RequestLimits`."""
-    cdef Limits fields = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, True)
+    cdef Limits fields = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, True, UINT8_MAX)
     return allowed(&fields, limit)

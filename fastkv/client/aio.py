@@ -72,7 +72,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     * `Unavailable`, `Overloaded`, `Timeout` or another `NotDone`: nothing was done, so it is safe to retry.
     * `OutcomeUnknown`, for writes only: the write was sent, but no response arrived in time.
     * `Unauthenticated` or `PermissionDenied`, if the cluster requires authentication.
-    * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 4,096 bytes.
+    * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 65,000 bytes.
     * `InvalidDatabase`, if the cluster has no database `db`, or `Unsupported`, if it does not support databases yet.
     * `WrongType`, if a write needs a string and the key holds a Redis collection.
     * `CrossSlot` or `Sharded`, if a sharded cluster cannot execute the call; see docs/scale-out.md.
@@ -213,7 +213,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """Store a value. Without `ttl` or `lease`, this clears any expiry that the key had.
 
         Args:
-            key: The key, 1 to 4,096 bytes.
+            key: The key, 1 to 65,000 bytes.
             value: The value.
             if_revision: Write only if the key is at this revision. 0 means that the key must not exist.
             ttl: Expire the key after this many seconds.

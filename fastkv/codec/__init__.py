@@ -30,6 +30,7 @@ if TYPE_CHECKING or COMPILED:
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
         MAX_WIDE_STEPS,
+        OLD_KEY_BYTES,
         OPEN_SESSION,
         PRIVATE_DB,
         RESULT_BYTES,
@@ -63,6 +64,7 @@ else:
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
         MAX_WIDE_STEPS,
+        OLD_KEY_BYTES,
         OPEN_SESSION,
         PRIVATE_DB,
         RESULT_BYTES,
@@ -89,9 +91,10 @@ else:
 
 __all__ = [
     "COMPILED", "DATABASE_MIN_VERSION", "FRAME_HEADER_BYTES", "HELLO_RESTORED_MIN_VERSION", "MAX_DEPTH",
-    "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES", "MAX_STEPS", "MAX_WIDE_STEPS", "OPEN_SESSION", "OPERATIONS", "PRIVATE_DB",
-    "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "TXN_ETCD_RULES", "TXN_WIDE", "Batch", "Cause",
-    "CommandFlag", "CompareTarget", "Consistency", "FrameFlag", "FrameReader", "FrameTooLarge", "ItemFactory", "Kind",
-    "LeaseOp", "Opcode", "Relation", "ScanFlag", "Status", "dispatch_responses", "encode_command", "encode_frame",
-    "encode_pairs", "encode_reads", "encode_writes", "escape", "escape_bytes", "format_page", "prefix_end",
+    "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES", "MAX_STEPS", "MAX_WIDE_STEPS", "OLD_KEY_BYTES", "OPEN_SESSION", "OPERATIONS",
+    "PRIVATE_DB", "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "TXN_ETCD_RULES", "TXN_WIDE", "Batch",
+    "Cause", "CommandFlag", "CompareTarget", "Consistency", "FrameFlag", "FrameReader", "FrameTooLarge", "ItemFactory",
+    "Kind", "LeaseOp", "Opcode", "Relation", "ScanFlag", "Status", "dispatch_responses", "encode_command",
+    "encode_frame", "encode_pairs", "encode_reads", "encode_writes", "escape", "escape_bytes", "format_page",
+    "prefix_end",
 ]  # fmt: skip

@@ -13,7 +13,15 @@ from typing import Any
 
 import orjson
 
-from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, LOGINS_MIN_VERSION, MAX_KEY_BYTES, PRIVATE_DB
+from fastkv._core.codes import (
+    AUTH_MIN_VERSION,
+    DATABASE_MIN_VERSION,
+    LARGE_KEY_MIN_VERSION,
+    LOGINS_MIN_VERSION,
+    MAX_KEY_BYTES,
+    OLD_KEY_BYTES,
+    PRIVATE_DB,
+)
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import prefix_end
 
@@ -94,9 +102,12 @@ class AuthDocument:
     @property
     def min_version(self) -> int:
         """The protocol version that all nodes need to decode this document."""
+        granted = [each for role in self.roles.values() for each in (*role.reads, *role.writes)]
+        if any(len(each[0]) > OLD_KEY_BYTES or len(each[1]) > OLD_KEY_BYTES + 1 for each in granted):
+            return LARGE_KEY_MIN_VERSION
         if self.is_required:
             return LOGINS_MIN_VERSION
-        names_database = any(len(each) > 2 for role in self.roles.values() for each in (*role.reads, *role.writes))
+        names_database = any(len(each) > 2 for each in granted)
         return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
 
     def encode(self) -> bytes:

@@ -175,9 +175,10 @@ class StateMachine:
 
     def _set_membership(self, membership: bytes) -> None:
         self.membership = membership
-        agreed = json.loads(membership).get("limits") if b'"limits"' in membership else None
+        fields = json.loads(membership) if b'"version"' in membership else {}
+        agreed = fields.get("limits")
         self.limits = RequestLimits(*agreed) if agreed else self.own_limits
-        self.table.set_limits(self.limits, is_agreed=bool(agreed))
+        self.table.set_limits(self.limits, is_agreed=bool(agreed), version=fields.get("version", 0))
 
     @property
     def is_applying(self) -> bool:

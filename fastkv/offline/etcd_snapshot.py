@@ -20,7 +20,15 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from fastkv._core.codes import MAX_KEY_BYTES, MAX_LEASES
+from fastkv._core.codes import (
+    ETCD_MIN_VERSION,
+    LARGE_KEY_MIN_VERSION,
+    LARGE_VALUE_MIN_VERSION,
+    MAX_KEY_BYTES,
+    OLD_KEY_BYTES,
+    SMALLER_VALUE_BYTES,
+)
+from fastkv._core.limits import Limit, RequestLimits, maximum_of
 from fastkv.codec.record import Record
 from fastkv.config import Limits
 from fastkv.errors import BadBackup, StorageError
@@ -73,6 +81,14 @@ class EtcdSnapshot:
             key, created, modified, version, value, lease = self._decode(Span(offset, nbytes), _KEY_VALUE)
             yield key, Record(modified, created, version, lease if lease in self.leases else 0, value)
 
+    def find_required_version(self) -> int:
+        """Return the oldest protocol version that can hold the keys and values."""
+        if self._index.execute("SELECT 1 FROM keys WHERE length(key) > ?", (OLD_KEY_BYTES,)).fetchone():
+            return LARGE_KEY_MIN_VERSION
+        if self._index.execute("SELECT 1 FROM keys WHERE value_bytes > ?", (SMALLER_VALUE_BYTES,)).fetchone():
+            return LARGE_VALUE_MIN_VERSION
+        return ETCD_MIN_VERSION
+
     def find_obstacles(self, limits: Limits) -> list[str]:
         """Describe everything that exceeds fastkv's limits, and so prevents a restore."""
         select, value_limit_bytes = self._index.execute, limits.value_bytes
@@ -80,7 +96,10 @@ class EtcdSnapshot:
         long_keys = select("SELECT key FROM keys WHERE length(key) > ? ORDER BY key", (MAX_KEY_BYTES,))
         large = select("SELECT key, value_bytes FROM keys WHERE value_bytes > ? ORDER BY key", (value_limit_bytes,))
         crowded = select("SELECT lease FROM keys WHERE lease GROUP BY lease HAVING count(*) > ?", (max_keys,))
+        max_leases = maximum_of(RequestLimits(limits.request_memory_bytes), Limit.LEASE_COUNT)
+        too_many = f"more than {max_leases:,} leases. Raise limits.request_memory_bytes, or revoke some in etcd"
         return [
+            *([too_many] if len(self.leases) > max_leases else []),
             *_report(
                 f"keys longer than {MAX_KEY_BYTES:,} bytes",
                 (f"{_quote(key)} ({len(key):,} bytes)" for (key,) in long_keys),
@@ -163,8 +182,6 @@ class EtcdSnapshot:
             lease_id, ttl_s = self._decode(value, (int, int))
             if not lease_id:
                 raise BboltError(f"is corrupt: a lease has no ID at byte {value.offset:,}")
-            if len(leases) == MAX_LEASES:
-                raise BadBackup(f"{self.path} has more than {MAX_LEASES:,} leases, which is fastkv's limit")
             leases[lease_id] = max(ttl_s, 1)
         return leases
 

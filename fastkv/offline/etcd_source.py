@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from fastkv._core.codes import ETCD_MIN_VERSION
 from fastkv._core.internal_key import internal_key
 from fastkv.codec.record import encode_record
 from fastkv.config import NodeConfig
@@ -29,7 +28,7 @@ class EtcdSource:
     def __init__(self, snapshot: EtcdSnapshot, config: NodeConfig) -> None:
         self.snapshot, self._config = snapshot, config
         self.index = self.revision = snapshot.revision      # no entry adds more than one to the revision
-        self._members = replace(initial_membership(config.cluster), version=ETCD_MIN_VERSION)
+        self._members = replace(initial_membership(config.cluster), version=snapshot.find_required_version())
         check_version_supported(self._members, config.cluster.protocol_version, f"the data of {snapshot.path}")
         if obstacles := snapshot.find_obstacles(config.limits):
             raise RestoreRefused("\n  ".join([f"{snapshot.path} exceeds fastkv's limits:", *obstacles]))

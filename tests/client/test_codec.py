@@ -47,7 +47,7 @@ COMPILED = merged(
 U64 = st.integers(0, 2**64 - 1) | st.sampled_from([0, 1, 2**63 - 1, 2**63, 2**64 - 1])
 NUMBERS = st.integers(1, 9) | U64 | st.sampled_from([-1, 2**64])
 VALID_KEYS = st.binary(min_size=1, max_size=6)
-KEYS = VALID_KEYS | st.sampled_from([b"", b"k" * 4096, b"k" * 4097])
+KEYS = VALID_KEYS | st.sampled_from([b"", b"k" * 65_000, b"k" * 65_001])
 PIECES = st.binary(max_size=3) | st.text(max_size=9).map(str.encode) | st.just(b"a\\b")
 TEXTS = st.lists(PIECES, max_size=4).map(b"".join)
 RECORDS = st.builds(lambda numbers, value: struct.pack("<4Q", *numbers) + value, st.tuples(U64, U64, U64, U64), TEXTS)
@@ -94,8 +94,8 @@ def test_the_generated_constants_are_current() -> None:
 def test_every_operation_accepts_the_same_keys_and_arguments() -> None:
     assert_same(lambda form: [(operation.opcode, operation.kind) for operation in form.OPERATIONS])
     for kind in (*range(-1, 24), 257):
-        for key in (b"", b"k", b"k" * 4096, b"k" * 4097):
-            for nbytes in (0, 1, 3, 4, 7, 8, 9, 23, 24, 25, 4096, 4097):
+        for key in (b"", b"k", b"k" * 65_000, b"k" * 65_001):
+            for nbytes in (0, 1, 3, 4, 7, 8, 9, 23, 24, 25, 65_000, 65_001):
                 assert_same(lambda form, call=(kind, key, bytes(nbytes)): form.encode_command(*call))
 
 

@@ -119,11 +119,11 @@ async def test_an_oversized_request_is_refused_before_it_is_sent(node: Relay, kv
     with pytest.raises(fastkv.TooLarge):
         await kv.put("k", bytes(FRAME_LIMIT_BYTES + 1))
     with pytest.raises(fastkv.KeyTooLarge):
-        await kv.put("k" * 4097, b"v")
+        await kv.put("k" * 65_001, b"v")
     with pytest.raises(fastkv.InvalidKey):
         await kv.get("")
     assert not node.received(Opcode.PUT)
-    assert await kv.put("k" * 4096, b"v") == node.base + 1  # and the connection is as good as before
+    assert await kv.put("k" * 65_000, b"v") == node.base + 1  # and the connection is as good as before
     assert len(node.links) == 1
 
 

@@ -170,5 +170,5 @@ async def test_contradictory_parameters_are_refused() -> None:
     with pytest.raises(ValueError, match="limit"):
         kv.scan(limit=-1)
     with pytest.raises(fastkv.KeyTooLarge):
-        kv.scan(prefix="a" * 4097)
+        kv.scan(prefix="a" * 65_001)
     await kv.close()

@@ -9,7 +9,7 @@ import pytest
 
 import fastkv
 from fastkv.chaos.polling import eventually
-from fastkv.codec import Opcode, Status
+from fastkv.codec import MAX_KEY_BYTES, Opcode, Status
 from fastkv.config import Limits
 from fastkv.errors import NotDone, RequestError
 from fastkv.wire import http
@@ -24,11 +24,14 @@ MIB = 1 << 20
 
 
 def test_the_longest_key(cluster, api):
-    with api(cluster.followers()[0]) as client:
-        client.put("k" * 4096, b"v")
-        with pytest.raises(RequestError, match=r"4,?096"):
-            client.put("k" * 4097, b"v")
-        assert client.keys("k") == ["k" * 4096]
+    key = "é" * (MAX_KEY_BYTES // 2)
+    with api(cluster.followers()[0]) as client, client.watch("é") as changes:
+        client.put(key, b"v", ttl_s=600)
+        with pytest.raises(RequestError, match=r"65,?000"):
+            client.put(key + "k", b"v")
+        assert (client.get(key), client.transact({key: None}), client.keys("é")) == (b"v", ["v"], [key])
+        assert client.delete(key)
+        assert [next(changes), next(changes)] == [(key, True), (key, False)]
 
 
 @pytest.mark.e2e

@@ -13,11 +13,11 @@ from tests.reference import digest
 from tests.reference.internal_key import encode_key, is_short
 
 DATABASES = (0, 1, 2, 254, PRIVATE_DB)
-LENGTHS = (478, 479, 480, 481, 509, 510, 511, 512, 958, 959, 960, 961, 4096)
+LENGTHS = (478, 479, 480, 481, 509, 510, 511, 512, 958, 959, 960, 961, 65_000)
 KEYS = [bytes(key) for length in (1, 2, 3) for key in product(b"\0\1\xff", repeat=length)]
 KEYS += [byte * length for byte in (b"k", b"\xff") for length in LENGTHS]
 ALL = sorted(product(DATABASES, KEYS))
-BOUNDS = [b"", b"\0", b"\1\xff", b"\xff", b"\xff\0", b"\xff\1", b"\xff" * 4096, b"\xff" * 5000]
+BOUNDS = [b"", b"\0", b"\1\xff", b"\xff", b"\xff\0", b"\xff\1", b"\xff" * 65_000, b"\xff" * 65_500]
 
 
 def within(key: bytes, start: bytes, end: bytes) -> bool:

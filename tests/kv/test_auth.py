@@ -142,7 +142,7 @@ def test_a_document_without_databases_keeps_its_encoding() -> None:
         {"keys": "*"},
         {"keys": 1, "db": 1},
         {"keys": "*", "db": 1, "more": 1},
-        pytest.param("k" * 4097, id="long"),
+        pytest.param("k" * 65_001, id="long"),
     ],
 )
 def test_an_invalid_range_is_rejected(item: object) -> None:

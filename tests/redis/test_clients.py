@@ -103,7 +103,7 @@ def test_redis_py_and_django_use_the_database_of_their_url(cluster: Cluster, nod
     assert cache.get(key) == value
     with redis.Redis.from_url(second) as one:
         assert (one.dbsize(), nodes[2].dbsize()) == (1, 0)
-        long_key, largest = "k" * 4096, bytes(4 << 20)
+        long_key, largest = "k" * 65_000, bytes(4 << 20)
         assert one.eval("return redis.call('set', KEYS[1], ARGV[1], 'ex', 1000)", 1, long_key, largest) == b"OK"
         assert one.lcs(long_key, "missing") == b""
         with one.pipeline(transaction=False) as pipeline:

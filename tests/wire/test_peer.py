@@ -174,7 +174,7 @@ HOSTILE = {
     "a kind that nobody knows": forward_body([(200, b"")]),
     "half a command": forward_body([(Kind.ENTRY_PUT, PUT[1][:5])]),
     "a delete with a value": forward_body([(Kind.ENTRY_DELETE, PUT[1])]),
-    "a key of 4097 bytes": forward_body([(Kind.ENTRY_PUT, struct.pack("<HBB", 4097, 0, 0) + bytes(4097))]),
+    "a key of 65001 bytes": forward_body([(Kind.ENTRY_PUT, struct.pack("<HBB", 65_001, 0, 0) + bytes(65_001))]),
 }
 
 

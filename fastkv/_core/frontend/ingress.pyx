@@ -15,8 +15,8 @@ from libc.string cimport memcmp, memcpy, memset
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, Kind, LARGE_RESULTS_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
-    MAX_KEY_BYTES, OLD_VALUE_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES,
-    SESSION_WITH_ID_BYTES, STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
+    MAX_KEY_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES,
+    STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.frontend.acl cimport Denial
@@ -25,7 +25,7 @@ from fastkv._core.frontend.read_batch cimport LARGE_RECORD_BYTES, ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters, refuse_foreign
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.internal_key cimport Key, to_user
-from fastkv._core.limits cimport Limit, refusal, rewritten_bytes
+from fastkv._core.limits cimport Limit, refusal, rewritten_bytes, version_value_bytes
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
@@ -481,9 +481,7 @@ cdef inline Py_ssize_t entry_limit_bytes(Ingress ingress) noexcept:
 
 cdef inline Py_ssize_t append_limit_bytes(Ingress ingress) noexcept:
     """Return the size to which an append may grow a value."""
-    if ingress.table.limits.is_agreed:
-        return min(ingress.value_limit_bytes, entry_limit_bytes(ingress))
-    return min(ingress.value_limit_bytes, <Py_ssize_t>OLD_VALUE_BYTES)
+    return min(ingress.value_limit_bytes, entry_limit_bytes(ingress), version_value_bytes(&ingress.table.limits))
 
 
 cdef int refuse_entry(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, Py_ssize_t nbytes) except -1:

@@ -20,10 +20,10 @@ from libc.string cimport memcmp, memset
 
 from fastkv._core.codes cimport (
     COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ENTRY_HEADER_BYTES,
-    ETCD_MIN_VERSION, Kind, LEASE_MIN_VERSION, LIMITS_MIN_VERSION, LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH,
-    MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS, MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WIDE_STEPS,
-    MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_VALUE_BYTES, Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION,
-    ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
+    ETCD_MIN_VERSION, Kind, LARGE_KEY_MIN_VERSION, LARGE_VALUE_MIN_VERSION, LEASE_MIN_VERSION, LIMITS_MIN_VERSION,
+    LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS, MAX_SHORT_KEY_BYTES,
+    MAX_STEPS, MAX_WIDE_STEPS, MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_KEY_BYTES, OLD_VALUE_BYTES, Opcode,
+    PRIVATE_DB, Relation, SMALLER_VALUE_BYTES, STRICT_INCR_MIN_VERSION, ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32
 from fastkv._core.internal_key cimport compare_keys, hash_key
@@ -245,6 +245,11 @@ cdef inline bint names_lease(const Command* command) noexcept nogil:
 
 
 cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
+    if command.key_len > OLD_KEY_BYTES or (
+            operation.argument == Argument.RANGE_END and command.value_len > OLD_KEY_BYTES):
+        return LARGE_KEY_MIN_VERSION
+    if command.value_len > SMALLER_VALUE_BYTES and operation.argument != Argument.STEPS:
+        return LARGE_VALUE_MIN_VERSION
     if command.value_len > OLD_VALUE_BYTES and (
             operation.argument != Argument.STEPS or command.value_len > OLD_ENTRY_BYTES):
         return LIMITS_MIN_VERSION
@@ -267,7 +272,7 @@ cdef inline void require(uint8_t version) noexcept:
 
 cdef inline void require_key_length(Py_ssize_t nbytes) noexcept:
     if nbytes > MAX_SHORT_KEY_BYTES:
-        require(LONG_KEY_MIN_VERSION)
+        require(LARGE_KEY_MIN_VERSION if nbytes > OLD_KEY_BYTES else LONG_KEY_MIN_VERSION)
 
 
 cdef inline void require_db(uint8_t db, const uint8_t* field) noexcept:

@@ -4,10 +4,10 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport MAX_KEY_BYTES, OLD_VALUE_BYTES, Status
+from fastkv._core.codes cimport LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, OLD_KEY_BYTES, OLD_VALUE_BYTES, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
-from fastkv._core.limits cimport Limit
+from fastkv._core.limits cimport Limit, version_value_bytes
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
@@ -78,6 +78,16 @@ cdef object invalid_key(Py_ssize_t nbytes):
         Status.KEY_TOO_LARGE if nbytes else Status.INVALID_KEY)
 
 
+cdef int check_large_key(Context c, Py_ssize_t nbytes) except -1:
+    if nbytes > MAX_KEY_BYTES:
+        raise invalid_key(nbytes)
+    if c.workspace.limits.version < LARGE_KEY_MIN_VERSION:
+        raise Abort(
+            b"ERR key too large: it has %d bytes, and the limit is %d until all nodes of the cluster are upgraded"
+            % (nbytes, OLD_KEY_BYTES), Status.KEY_TOO_LARGE)
+    return 0
+
+
 cdef int queue_cold_keys(Context c, Command command, Arguments arguments) except -1:
     """Queue all keys of a command such as MGET that are only on disk, so that one wait fetches them together."""
     cdef Key key
@@ -134,8 +144,8 @@ cdef class Context:
 
     cdef Key authorize(self, Key key, int access) except *:
         cdef Denial denial
-        if key.nbytes > MAX_KEY_BYTES:
-            raise invalid_key(key.nbytes)
+        if key.nbytes > OLD_KEY_BYTES:
+            check_large_key(self, key.nbytes)
         if self.grants is not None and not self.grants.allow_key(access, self.db, key.at, key.nbytes, &denial):
             raise denied(&denial, key_bytes(key), b"")
         self.check_slot(key)
@@ -216,10 +226,10 @@ cdef class Context:
     cdef int check_length(self, Py_ssize_t nbytes) except -1:
         if nbytes > self.value_limit_bytes:
             raise over_limit(Limit.VALUE_SIZE, nbytes, self.value_limit_bytes, Status.VALUE_TOO_LARGE)
-        if nbytes > OLD_VALUE_BYTES and not self.workspace.limits.is_agreed:
+        if nbytes > OLD_VALUE_BYTES and nbytes > version_value_bytes(&self.workspace.limits):
             raise Abort(
                 b"ERR value too large: it has %d bytes, and the limit is %d until all nodes of the cluster are upgraded"
-                % (nbytes, OLD_VALUE_BYTES), Status.VALUE_TOO_LARGE)
+                % (nbytes, version_value_bytes(&self.workspace.limits)), Status.VALUE_TOO_LARGE)
         return 0
 
     cdef bint uses_protocol_9(self) noexcept:

@@ -28,6 +28,7 @@ from fastkv._core.state.keyspace import scan_span
 
 cdef enum:
     KEYS_PER_SCAN = 256
+    BYTES_PER_SCAN = 1 << 20        # of keys
     WORK_PER_KEY = 5
     WORK_PER_SCAN = 150
     EVICTED_SHARE = 4               # a lap evicts this fraction of the keys
@@ -115,12 +116,12 @@ cdef class Evictor:
         cdef Merge keys
         cdef const uint8_t* record
         cdef uint64_t score
-        cdef int64_t nbytes
+        cdef int64_t nbytes, visited_bytes = 0
         cdef int _
         cdef bint blocking = self.table.blocking
         self.table.blocking, sweep.waited = sweep.waited, True      # a fetched range is read even if it appears cold
         try:
-            self.table.require_span(scan_span(sweep.position, sweep.end, KEYS_PER_SCAN, 0, False, True))
+            self.table.require_span(scan_span(sweep.position, sweep.end, KEYS_PER_SCAN, BYTES_PER_SCAN, False, True))
         finally:
             self.table.blocking = blocking
         sweep.waited = False
@@ -128,9 +129,12 @@ cdef class Evictor:
         try:
             keys = Merge(view, view.revision, sweep.position, sweep.end, False)
             for _ in range(KEYS_PER_SCAN):
+                if visited_bytes >= BYTES_PER_SCAN:
+                    break
                 if not keys.advance():
                     end_lap(sweep)
                     return True
+                visited_bytes += len(keys.key)
                 record, nbytes = keys.record.at, keys.record.nbytes
                 score = self.score(sweep, keys.key, record_mod_revision(record), record_lease(record))
                 if score == NOT_EVICTABLE or self.workspace.changes.find(borrow(keys.key)) != NULL:

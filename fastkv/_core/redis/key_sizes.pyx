@@ -49,7 +49,7 @@ def measure_keys(Keyspace table not None, bytes start not None, bytes end not No
                 0 if lease & TTL_FLAG else lease,
                 shift_time(lease ^ TTL_FLAG, table.leases.offset_ms) if lease & TTL_FLAG else 0,
             ))
-            value_bytes += value.nbytes
+            value_bytes += key.nbytes + value.nbytes
     finally:
         table.close_now(view)
     return found

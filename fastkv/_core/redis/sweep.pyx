@@ -16,6 +16,7 @@ SWEEP = b"shard:sweep"
 
 cdef enum:
     MAX_WORK = 40_000               # about 4 ms
+    MAX_BYTES = 1 << 20
 
 
 def sweep(Context c not None, list arguments not None):
@@ -27,7 +28,7 @@ def sweep(Context c not None, list arguments not None):
         raise Abort(b"ERR this cluster has no sweep in progress", Status.CHANGE_REFUSED)
     c.db, c.slot, c.workspace.no_touch = int(arguments[1]), UNCHECKED, True
     start, end = internal_range(c.db, arguments[2], b"")
-    items, _, _, more = c.workspace.table.scan_now(start, end, int(arguments[3]), 0, False, True)
+    items, _, _, more = c.workspace.table.scan_now(start, end, int(arguments[3]), MAX_BYTES, False, True)
     for key, _ in decode_items(items):
         if not slots.has(hash_slot(borrow(key))):
             c.delete(borrow(key))

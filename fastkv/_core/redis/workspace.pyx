@@ -95,7 +95,7 @@ cdef class Pages:
 
     def __cinit__(self):
         limits = RequestLimits()
-        self.limits = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, False)
+        self.limits = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, False, 0)
 
     cpdef bytes read(self, bytes key):
         """Return the value of a private record, or None."""

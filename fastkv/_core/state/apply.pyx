@@ -16,13 +16,13 @@ from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_BYTES_PER_ENTRY, MAX_LEASES, PRIVATE_DB, RECORD_HEADER_BYTES,
-    RESULT_BYTES, Status,
+    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MANY_LEASES_MIN_VERSION, MAX_BYTES_PER_ENTRY, OLD_LEASES,
+    PRIVATE_DB, RECORD_HEADER_BYTES, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.fiber cimport sort_in_steps
 from fastkv._core.internal_key cimport Key, hash_key
-from fastkv._core.limits cimport KEY_WORK, REFUSAL_BYTES
+from fastkv._core.limits cimport KEY_WORK, Limit, REFUSAL_BYTES
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
@@ -37,7 +37,9 @@ from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
-from fastkv._core.state.leases cimport ExpiringKey, Expiry, LARGE_LEASE_KEYS, Lease, MAX_EXPIRED_PER_ENTRY, entry_key
+from fastkv._core.state.leases cimport (
+    ExpiringKey, Expiry, LARGE_LEASE_KEYS, Lease, MAX_EXPIRED_PER_ENTRY, entry_key, expiry_weight,
+)
 from fastkv._core.state.memory.memtable cimport Memtable, PREFETCH_BATCH
 from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
@@ -76,6 +78,19 @@ cdef inline bint is_valid_copy(const uint8_t* body, Py_ssize_t nbytes) noexcept 
     return nbytes >= 0 and load_u32(body + COPY_HEADER_BYTES) == nbytes
 
 
+cdef bint refuse_grant(Keyspace keys, Result* result) noexcept:
+    """Set the result and return True if the cluster has as many leases as it may have."""
+    if keys.leases.count < OLD_LEASES:
+        return False
+    if keys.limits.is_agreed and keys.limits.version >= MANY_LEASES_MIN_VERSION:
+        if not keys.exceeds(Limit.LEASE_COUNT, keys.leases.count + 1):
+            return False
+        result.payload = <const uint8_t*>keys.refusal
+        result.payload_len = REFUSAL_BYTES
+    result.status = Status.TOO_MANY_LEASES
+    return True
+
+
 cdef class Table(Keyspace):
     """The complete replicated state, layered over a store.
 
@@ -96,7 +111,7 @@ cdef class Table(Keyspace):
         self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
         self.store_lookup = store_get if isinstance(store_get, StoreLookup) else None
         self.cache_bytes, self.slice_work, self.max_prev_bytes = cache_bytes, slice_work, MAX_BYTES_PER_ENTRY
-        self.set_limits(RequestLimits(), is_agreed=False)
+        self.set_limits(RequestLimits(), is_agreed=False, version=0)
         self.blocking = True
         self.fetch_queue = []
         self.txn_payload = WriteBuffer()
@@ -460,8 +475,7 @@ cdef class Table(Keyspace):
                     result.status = Status.LEASE_EXISTS
                     return 0
                 lease_id += LEASE_ID_STRIDE
-            if self.leases.count >= MAX_LEASES:
-                result.status = Status.TOO_MANY_LEASES
+            if refuse_grant(self, result):
                 return 0
             self.lease_access.invalidate(lease_id)
             lease = self.leases.grant(
@@ -534,7 +548,7 @@ cdef class Table(Keyspace):
         """
         cdef Expiry* expiry
         cdef ExpiringKey* entry
-        cdef Py_ssize_t expired = 0
+        cdef Py_ssize_t expired = 0, weight = 0, leases_left = MAX_EXPIRED_PER_ENTRY
         cdef bint blocking = self.blocking
         if not blocking:
             self.require_in_memory(self.leases.keys_expiring_by(time_ms, limit))
@@ -547,8 +561,10 @@ cdef class Table(Keyspace):
         if grace_ms:
             self.work += self.leases.postpone_overdue(grace_ms)
         expiry = self.leases.next_expiry()
-        while expiry != NULL and expiry.deadline <= self.leases.time_ms and expired < limit:
+        while expiry != NULL and expiry.deadline <= self.leases.time_ms and weight < limit and leases_left:
+            weight += expiry_weight(expiry)
             if expiry.is_lease:
+                leases_left -= self.limits.version >= MANY_LEASES_MIN_VERSION
                 expired += (<Lease*>expiry).count
                 self.remove_lease(<Lease*>expiry, Cause.EXPIRED)
             else:

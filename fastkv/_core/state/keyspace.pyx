@@ -95,7 +95,7 @@ cdef inline int move_timer(Keyspace keys, Key key, const KeyState* old, uint64_t
 def scan_span(bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only):
     """Return the `Span` that a scan reads. `limit_bytes` 0 means no limit."""
     if keys_only:
-        return Span(start, end, reverse, limit, UNLIMITED_BYTES, RECORD_HEADER_BYTES)
+        return Span(start, end, reverse, limit, limit_bytes or UNLIMITED_BYTES, RECORD_HEADER_BYTES)
     return Span(start, end, reverse, limit, limit_bytes or UNLIMITED_BYTES)
 
 
@@ -121,10 +121,13 @@ cdef class Keyspace:
 
     # -- limits and long work ------------------------------------------------------------------------------------------
 
-    def set_limits(self, limits, *, bint is_agreed=True):
-        """Set the `RequestLimits`. Unless they are the cluster's, logged commands have those of protocol version 8."""
+    def set_limits(self, limits, *, bint is_agreed=True, uint8_t version=0xFF):
+        """Set the `RequestLimits`, and the cluster's protocol version.
+
+        Unless the limits are the cluster's, logged commands have those of protocol version 8.
+        """
         entry_bytes = limits.entry_bytes if is_agreed else min(limits.entry_bytes, OLD_ENTRY_BYTES)
-        self.limits = Limits(limits.memory_bytes, limits.duration_ms, entry_bytes, is_agreed)
+        self.limits = Limits(limits.memory_bytes, limits.duration_ms, entry_bytes, is_agreed, version)
 
     cdef bint exceeds(self, Limit limit, int64_t measured) noexcept nogil:
         if not self.limits.is_agreed or measured <= allowed(&self.limits, limit):

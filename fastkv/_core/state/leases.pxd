@@ -6,10 +6,12 @@
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport OLD_KEY_BYTES
+from fastkv._core.internal_key cimport ESCAPE_BYTES
 
 
 cpdef enum:
-    MAX_EXPIRED_PER_ENTRY = 1000          # maximum number of keys with their own TTL that one entry expires
+    MAX_EXPIRED_PER_ENTRY = 1000          # maximum number of keys with their own TTL, or leases, that one entry expires
     LARGE_LEASE_KEYS = 4096               # the records of more keys are fetched in parts, while they are deleted
 
 
@@ -30,7 +32,7 @@ cdef struct Lease:
     ExpiringKey* first              # most recently attached key
     uint32_t count                  # number of keys
     bint is_pausable                # outages of the cluster do not count against its TTL
-    bint changed                    # changed since the last checkpoint
+    uint32_t changed_at             # 1-based position in `Leases.changed`; 0 if unchanged since the last checkpoint
     bint saved                      # written by a checkpoint
     Lease* chained                  # next lease in the hash bucket
 
@@ -49,6 +51,17 @@ cdef inline uint8_t* entry_key(ExpiringKey* entry) noexcept nogil:
     return <uint8_t*>(entry + 1)
 
 
+# Return how many keys an expiry counts as. A key that is longer than OLD_KEY_BYTES counts as several.
+cdef inline Py_ssize_t expiry_weight(const Expiry* expiry) noexcept nogil:
+    cdef Py_ssize_t count = 1, nbytes
+    if expiry.is_lease:
+        count = (<const Lease*>expiry).count
+        nbytes = (<const Lease*>expiry).key_bytes
+    else:
+        nbytes = (<const ExpiringKey*>expiry).key_len
+    return max(count, nbytes // (<Py_ssize_t>OLD_KEY_BYTES + ESCAPE_BYTES))
+
+
 cdef class Leases:
     cdef Expiry** heap              # 1-based; the children of position p are 2p and 2p + 1
     cdef uint32_t heap_count
@@ -58,6 +71,8 @@ cdef class Leases:
     cdef readonly Py_ssize_t expiring_key_count
     cdef Lease** leases             # hash table by ID
     cdef size_t lease_buckets
+    cdef Lease** changed            # since the last checkpoint; it has room for `lease_buckets`
+    cdef uint32_t changed_count
     cdef readonly Py_ssize_t count
     cdef readonly Py_ssize_t pausable_count
     cdef readonly uint64_t time_ms  # cluster time from the latest ENTRY_TIME; 0 before the first

@@ -117,6 +117,7 @@ cdef class Leases:
         free(self.heap)
         free(self.key_table)
         free(self.leases)
+        free(self.changed)
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil:
         """Advance the cluster time. It never moves backwards. Start the leases that have no deadline yet."""
@@ -249,7 +250,6 @@ cdef class Leases:
         lease.lease_id = lease_id
         lease.ttl_ms = ttl_ms
         lease.owner = owner
-        lease.changed = True
         try:
             self.heap_push(&lease.expiry)
         except MemoryError:
@@ -258,6 +258,7 @@ cdef class Leases:
         lease.chained = self.leases[bucket_of(lease_id, self.lease_buckets)]
         self.leases[bucket_of(lease_id, self.lease_buckets)] = lease
         self.count += 1
+        mark_changed(self, lease)
         self.digest += digest_of(lease)
         return lease
 
@@ -267,14 +268,15 @@ cdef class Leases:
     cdef void set_deadline(self, Lease* lease, uint64_t deadline) noexcept nogil:
         self.digest -= digest_of(lease)
         lease.expiry.deadline = deadline
-        lease.changed = True
+        mark_changed(self, lease)
         self.sift(lease.expiry.position)
         self.digest += digest_of(lease)
 
     cdef void make_pausable(self, Lease* lease) noexcept nogil:
         if not lease.is_pausable:
             self.digest -= digest_of(lease)
-            lease.is_pausable = lease.changed = True
+            lease.is_pausable = True
+            mark_changed(self, lease)
             self.pausable_count += 1
             self.digest += digest_of(lease)
 
@@ -308,6 +310,7 @@ cdef class Leases:
             link = &link[0].chained
         link[0] = lease.chained
         self.heap_remove(&lease.expiry)
+        unmark_changed(self, lease)
         self.count -= 1
         self.pausable_count -= lease.is_pausable
         self.digest -= digest_of(lease)
@@ -324,9 +327,13 @@ cdef class Leases:
 
     cdef int grow_leases(self) except -1:
         cdef size_t count = self.lease_buckets * 2 if self.lease_buckets else FIRST_BUCKETS
-        cdef Lease** grown = <Lease**>calloc(count, sizeof(Lease*))
+        cdef Lease** changed = <Lease**>realloc(self.changed, count * sizeof(Lease*))
+        cdef Lease** grown = NULL
         cdef Lease* lease
         cdef size_t bucket
+        if changed != NULL:
+            self.changed = changed
+            grown = <Lease**>calloc(count, sizeof(Lease*))
         if grown == NULL:
             raise MemoryError(f"out of memory allocating a table of {count} leases")
         for bucket in range(self.lease_buckets):
@@ -349,9 +356,10 @@ cdef class Leases:
         cdef uint32_t[MAX_EXPIRED_PER_ENTRY + 2] positions
         cdef uint32_t count = 0, position, at, first = 1, last = 1
         cdef list keys = []
+        cdef Py_ssize_t weight = 0
         cdef Expiry* expiry
         time_ms = max(time_ms, self.time_ms)
-        while len(keys) < limit and count < MAX_EXPIRED_PER_ENTRY:
+        while weight < limit and count < MAX_EXPIRED_PER_ENTRY:
             for position in range(first, min(last, self.heap_count) + 1):
                 if self.heap[position].deadline <= time_ms:
                     count += 1
@@ -361,6 +369,7 @@ cdef class Leases:
             expiry, first, last = self.heap[positions[1]], 2 * positions[1], 2 * positions[1] + 1
             if expiry.is_lease and (<Lease*>expiry).count > LARGE_LEASE_KEYS:
                 break
+            weight += expiry_weight(expiry)
             if expiry.is_lease:
                 keys += self.keys_of(<Lease*>expiry)
             else:
@@ -478,20 +487,18 @@ cdef class Leases:
         """Return the changes since the last call as (key, record), with None for a removed lease."""
         cdef Lease* lease
         cdef Py_ssize_t i
-        cdef size_t bucket
         cdef list found = []
         for i in range(0, self.dropped.length, 8):
             # A lease that has reused the ID overwrites the record. A store would apply the deletion after that.
             if self.find(load_u64(self.dropped.data + i)) == NULL:
                 found.append((b"L" + load_u64(self.dropped.data + i).to_bytes(8, "big"), None))
         self.dropped.clear()
-        for bucket in range(self.lease_buckets if self.count else 0):
-            lease = self.leases[bucket]
-            while lease != NULL:
-                if lease.changed:
-                    found.append(record_of(lease))
-                    lease.changed, lease.saved = False, True
-                lease = lease.chained
+        for i in range(self.changed_count):
+            lease = self.changed[i]
+            found.append(record_of(lease))
+            lease.changed_at = 0
+            lease.saved = True
+        self.changed_count = 0
         if self.time_changed:
             found.append(time_record(self))
             self.time_changed = False
@@ -513,7 +520,8 @@ cdef class Leases:
                     int.from_bytes(record[8:16], "little"), int.from_bytes(record[16:], "little"))
                 if ttl & PAUSABLE_FLAG:
                     self.make_pausable(lease)
-                lease.changed, lease.saved = False, True
+                unmark_changed(self, lease)
+                lease.saved = True
             else:
                 raise ValueError(f"invalid lease record: {len(record)} bytes under a {len(key)}-byte key")
 
@@ -523,6 +531,23 @@ cdef class Leases:
         cdef uint64_t lease
         for key, lease in pairs:
             self.attach(<const uint8_t*><const char*>key, len(key), lease)
+
+
+cdef inline void mark_changed(Leases leases, Lease* lease) noexcept nogil:
+    if not lease.changed_at:
+        leases.changed[leases.changed_count] = lease
+        leases.changed_count += 1
+        lease.changed_at = leases.changed_count
+
+
+cdef inline void unmark_changed(Leases leases, Lease* lease) noexcept nogil:
+    cdef Lease* last
+    if lease.changed_at:
+        leases.changed_count -= 1
+        last = leases.changed[leases.changed_count]
+        leases.changed[lease.changed_at - 1] = last
+        last.changed_at = lease.changed_at
+        lease.changed_at = 0
 
 
 cdef Py_ssize_t find_overdue(Leases leases, size_t position, WriteBuffer found) except -1:

@@ -26,10 +26,9 @@ from fastkv._core.limits import Limit, refusal
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 
 HEAD_LIMIT_BYTES: Final = 64 * 1024
-"""Limit on the request line, headers and trailers together, and on any run of bytes that triggers no callback.
-
-The longest URL of a scan has 53 KiB: a prefix, a start and an end, fully percent-encoded, and a cursor with three keys.
-"""
+"""Limit on the headers and trailers together, and on any run of bytes that triggers no callback."""
+URL_LIMIT_BYTES: Final = 1024 * 1024
+"""The longest scan has 826 KiB: a prefix, a start and an end, fully percent-encoded, and a cursor with three keys."""
 
 _SLICE_BYTES: Final = 16 * 1024
 _HEADER_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
@@ -120,6 +119,9 @@ class RequestParser:
         self._budget = budget
         self._request: RequestParsed | None = None
         self._head_bytes = 0
+        self._url_bytes = 0
+        self._url_rest = bytearray()
+        """What has followed the first part of the URL, until the headers are complete."""
         self._unparsed_bytes = 0
         self._body: list[bytes] = []
         self._body_bytes = 0
@@ -190,7 +192,7 @@ class RequestParser:
         lines and percent-encodes them. Bodies must remain unchanged, so a part never extends beyond one request.
         """
         request = self._request
-        if request is None or (not request.method and self._head_bytes == len(request.path)):
+        if request is None or (not request.method and self._head_bytes == self._url_bytes):
             # Still in the request line, judging by the callbacks so far.
             end = data.find(b"\n") + 1 or len(data)
             line = data[:end]
@@ -209,6 +211,7 @@ class RequestParser:
     def refuse(self, status: int, code: str, message: str, *, headers: bytes = b"") -> RequestParsed:
         """Stop parsing and return the current request, marked as failed with this error."""
         request = self._request or RequestParsed(b"")
+        self._complete_url(request)
         request.failure = HttpError(status, code, message, headers=headers)
         request.keep_alive = False
         self.refused = True
@@ -219,6 +222,7 @@ class RequestParser:
         """Ignore further input and release the budget held by a partially received request."""
         self.stopped = True
         self._request = None
+        self._url_rest.clear()
         self._take_body()
 
     def close(self) -> None:
@@ -229,7 +233,7 @@ class RequestParser:
         self._events.append(self.refuse(status, code, message, headers=headers))
 
     def _refuse_head(self) -> None:
-        self._refuse(431, "HEADERS_TOO_LARGE", f"the request line and headers exceed {HEAD_LIMIT_BYTES} bytes")
+        self._refuse(431, "HEADERS_TOO_LARGE", f"the headers exceed {HEAD_LIMIT_BYTES} bytes")
 
     # -- httptools callbacks -------------------------------------------------------------------------------------------
 
@@ -239,12 +243,13 @@ class RequestParser:
             return
         if self._request is None:
             self._request = RequestParsed(url)
-            self._head_bytes = len(url)
+            self._url_bytes = len(url)
         else:
-            self._request.path += url
-            self._head_bytes += len(url)
-        if self._head_bytes > HEAD_LIMIT_BYTES:
-            self._refuse_head()
+            self._url_rest += url
+            self._url_bytes += len(url)
+        self._head_bytes = self._url_bytes
+        if self._url_bytes > URL_LIMIT_BYTES:
+            self._refuse(431, "HEADERS_TOO_LARGE", f"the URL exceeds {URL_LIMIT_BYTES} bytes")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self._unparsed_bytes = 0
@@ -252,7 +257,7 @@ class RequestParser:
         if request is None:
             return
         self._head_bytes += len(name) + len(value) + _HEADER_OVERHEAD_BYTES
-        if self._head_bytes > HEAD_LIMIT_BYTES:
+        if self._head_bytes - self._url_bytes > HEAD_LIMIT_BYTES:
             self._refuse_head()
             return
         name = name.lower()
@@ -266,6 +271,8 @@ class RequestParser:
         request = self._request
         if request is None:
             return
+        if self._url_rest:
+            self._complete_url(request)
         parser, headers = self._parser, request.headers
         request.method = parser.get_method()
         request.keep_alive = parser.should_keep_alive() and request.method != b"CONNECT"
@@ -331,6 +338,10 @@ class RequestParser:
         self._events.append(request)
 
     # -- helpers -------------------------------------------------------------------------------------------------------
+
+    def _complete_url(self, request: RequestParsed) -> None:
+        request.path += bytes(self._url_rest)
+        self._url_rest.clear()
 
     def _refuse_if_too_large(self, request: RequestParsed, body_bytes: int) -> bool:
         """Refuse a body of at least `body_bytes` before it is buffered, if that is too large. Return whether it is."""

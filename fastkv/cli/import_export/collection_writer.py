@@ -19,7 +19,7 @@ from fastkv.cli.import_export.collection_reader import CollectionReader
 from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements, Row
 from fastkv.cli.import_export.records import Entry
 from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
-from fastkv.codec import MAX_KEY_BYTES
+from fastkv.codec import MAX_KEY_BYTES, OLD_KEY_BYTES
 from fastkv.errors import PreconditionFailed
 from fastkv.shard_map import slot_of
 from fastkv.wire.resp import Command, ReplyError
@@ -95,9 +95,10 @@ class CollectionWriter:
     def _temporary_key(self, key: bytes) -> bytes:
         """Return an unused key that the permissions for a prefix cover. On a shard, it has the same hash slot."""
         slot = slot_of(key) if self._client.shards else None
+        limit_bytes = OLD_KEY_BYTES if len(key) <= OLD_KEY_BYTES else MAX_KEY_BYTES      # the cluster may be older
         while True:
             suffix = b".importing-" + secrets.token_hex(8).encode()
-            temporary = key[: MAX_KEY_BYTES - len(suffix)] + suffix
+            temporary = key[: limit_bytes - len(suffix)] + suffix
             if slot is None or slot_of(temporary) == slot:
                 return temporary
 

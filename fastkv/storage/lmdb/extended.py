@@ -84,7 +84,7 @@ class TrieReader:
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Entries:
         """Yield (internal key, record) for [start, end), like `StoreView.range`."""
-        return self._walk(ROOT, b"", start, end, reverse)
+        return self._walk(ROOT, [], start, end, reverse)
 
     def linked(self) -> Entries:
         """Yield (internal key, record) for the keys that are longer than one chunk."""
@@ -96,23 +96,28 @@ class TrieReader:
                 if not entry_key.startswith(ROOT):
                     return
                 if len(entry_key) > len(ROOT) + CHUNK_BYTES:
-                    yield from self._walk(cursor.value(), entry_key[len(ROOT) : -1], b"", b"", reverse=False)
+                    yield from self._walk(cursor.value(), [entry_key[len(ROOT) : -1]], b"", b"", reverse=False)
 
-    def _walk(self, node: bytes, prefix: bytes, start: bytes, end: bytes, reverse: bool) -> Entries:
-        low, high = entry_bounds(node, start, end)
+    def _walk(self, node: bytes, path: list[bytes], start: bytes, end: bytes, reverse: bool) -> Entries:
+        """Yield the keys below a node. `path` has the chunks that lead to it, with which each bound starts, if any."""
+        at = len(path) * CHUNK_BYTES
+        first = start[at : at + CHUNK_BYTES + 1]
+        last = end[at : at + CHUNK_BYTES + 1]
+        low, high = entry_bounds(node, first, last)
         for entry_key, value in read_entries(self._transaction, self._tree, low, high, reverse, self._keys_only):
             chunk = entry_key[len(node) :]
             if len(chunk) > CHUNK_BYTES:
                 chunk = chunk[:CHUNK_BYTES]
                 child = value or self._transaction.get(entry_key, b"", db=self._tree)
-                yield from self._walk(child, prefix + chunk, _after(start, chunk), _after(end, chunk), reverse)
-            elif chunk >= start:
-                yield prefix + chunk, value
+                child_start = start if first.startswith(chunk) else b""
+                child_end = end if last.startswith(chunk) else b""
+                yield from self._walk(child, [*path, chunk], child_start, child_end, reverse)
+            elif chunk >= first:
+                yield b"".join([*path, chunk]) if path else chunk, value
 
 
-def _after(bound: bytes, chunk: bytes) -> bytes:
-    """Return the rest of a bound that starts with this chunk. Any other bound does not limit the child node."""
-    return bound[CHUNK_BYTES:] if bound.startswith(chunk) else b""
+def _split(key: bytes) -> list[bytes]:
+    return [key[at : at + CHUNK_BYTES] for at in range(0, len(key), CHUNK_BYTES)]
 
 
 class TrieWriter:
@@ -131,8 +136,8 @@ class TrieWriter:
     def _add_links(self, key: bytes) -> bytes:
         """Create the missing links that lead to a key, and return the key of its entry."""
         node = ROOT
-        while len(key) > CHUNK_BYTES:
-            chunk, key = key[:CHUNK_BYTES], key[CHUNK_BYTES:]
+        *chunks, last = _split(key)
+        for chunk in chunks:
             link = node + chunk + b"\0"
             child = self._cursor.get(link)
             if child is None:
@@ -140,20 +145,21 @@ class TrieWriter:
                 self._next_number += 1
                 self._cursor.put(link, child)
             node = child
-        return node + key
+        return node + last
 
     def delete(self, key: bytes) -> None:
         """Delete a key if it exists, and the links that lead to nothing else."""
         cursor = self._cursor
         path: list[tuple[bytes, bytes]] = []        # each link, with the node that it leads to
         node = ROOT
-        while len(key) > CHUNK_BYTES:
-            link, key = node + key[:CHUNK_BYTES] + b"\0", key[CHUNK_BYTES:]
+        *chunks, last = _split(key)
+        for chunk in chunks:
+            link = node + chunk + b"\0"
             if not cursor.set_key(link):
                 return
             node = cursor.value()
             path.append((link, node))
-        if not cursor.set_key(node + key):
+        if not cursor.set_key(node + last):
             return
         cursor.delete()
         for link, child in reversed(path):

@@ -23,8 +23,8 @@ from fastkv.storage.postgres.writer_lease import describe_other_lease, try_lock
 
 FETCH_ROWS = 1000
 FETCH_LARGE_ROWS = 4
-LARGE_VALUE_BYTES = 32 << 10
-"""Larger values are read in a separate pass, so that the size of a fetch is bounded."""
+LARGE_ROW_BYTES = 32 << 10
+"""Larger rows are read in a separate pass, so that the size of a fetch is bounded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,9 +120,9 @@ class Tables:
         deadline_ms = f"(extract(epoch FROM ends_at) * 1000)::bigint - ({self.read_offset_ms()})"
         for table, db_and_type, order in sources if self.is_extended else sources[:1]:
             columns = f"{db_and_type}, {', '.join(Row._fields[:-1])}, {deadline_ms}"
-            query = f"SELECT {columns} FROM {table} WHERE octet_length(value)"
-            yield from self._fetch(f"{query} <= {LARGE_VALUE_BYTES} ORDER BY {order}", FETCH_ROWS)
-            yield from self._fetch(f"{query} > {LARGE_VALUE_BYTES}", FETCH_LARGE_ROWS)
+            query = f"SELECT {columns} FROM {table} WHERE octet_length(key) + octet_length(value)"
+            yield from self._fetch(f"{query} <= {LARGE_ROW_BYTES} ORDER BY {order}", FETCH_ROWS)
+            yield from self._fetch(f"{query} > {LARGE_ROW_BYTES}", FETCH_LARGE_ROWS)
 
     def _fetch(self, query: str, rows_per_fetch: int) -> Iterator[tuple[bytes, bytes]]:
         with self._connection.cursor(name="records") as cursor:

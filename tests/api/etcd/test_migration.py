@@ -55,7 +55,7 @@ def saved(real_etcd_url, tmp_path_factory):
             if number == 10:
                 etcd.call("KV/Compact", revision=revision, physical=True)
                 stages.compaction = revision
-        for key in (b"\0", b"\xff\xff", b"k" * 511, b"k" * 512, b"k" * 4096, b"last"):
+        for key in (b"\0", b"\xff\xff", b"k" * 511, b"k" * 512, b"k" * 65_000, b"last"):
             put(key, b"")
         put(b"large", chance.randbytes(1 << 20))
         revision = etcd.call("KV/DeleteRange", key=b"last").header.revision
@@ -63,10 +63,10 @@ def saved(real_etcd_url, tmp_path_factory):
         etcd.call("KV/Compact", revision=revision, physical=True)
         save("compacted")
         etcd.call("Lease/LeaseGrant", TTL=LONG_TTL_S, ID=-5)
-        put(b"x" * 4097)
+        put(b"x" * 65_001)
         save("oversized")
         etcd.call("Lease/LeaseRevoke", ID=-5)
-        etcd.call("KV/DeleteRange", key=b"x" * 4097)
+        etcd.call("KV/DeleteRange", key=b"x" * 65_001)
         etcdctl(real_etcd_url, "user", "add", "alice", "--no-password")
         etcdctl(real_etcd_url, "role", "add", "readers")
         save("users")
@@ -144,10 +144,10 @@ def test_everything_beyond_the_limits_is_named(saved, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd_snapshot, "LEASED_KEY_BYTES", Limits().request_memory_bytes // 10)
     status, result = restore(saved.oversized.path, one_node(tmp_path, "limits:\n  value_bytes: 100000\n"), "node-1")
     assert (status, result["code"]) == (1, "RESTORE_REFUSED")
-    for text in ("xxx'… (4,097 bytes)", "'large' (1,048,576 bytes)", "negative ID: -5", f"10 keys: {saved.lease:x}"):
+    for text in ("xxx'… (65,001 bytes)", "'large' (1,048,576 bytes)", "negative ID: -5", f"10 keys: {saved.lease:x}"):
         assert text in result["error"]
     assert not (tmp_path / "data").exists()
-    assert "(4,097 bytes)" in CliRunner().invoke(cli, ["snapshot", "status", str(saved.oversized.path)]).stderr
+    assert "(65,001 bytes)" in CliRunner().invoke(cli, ["snapshot", "status", str(saved.oversized.path)]).stderr
 
 
 def test_users_and_roles_are_reported(saved, tmp_path):
@@ -161,6 +161,8 @@ def test_users_and_roles_are_reported(saved, tmp_path):
 def test_options_and_versions_that_do_not_apply_are_refused(saved, tmp_path):
     cluster = new_cluster(tmp_path / "new")
     assert restore(saved.empty.path, cluster, "node-1", "--archive", str(tmp_path))[1]["code"] == "RESTORE_REFUSED"
+    cluster.configure(cluster={"protocol_version": 10})      # too old for the longest key
+    assert restore(saved.filled.path, cluster, "node-1")[1]["code"] == "NEWER_VERSION"
     cluster.configure(cluster={"protocol_version": 6})
     assert restore(saved.empty.path, cluster, "node-1")[1]["code"] == "NEWER_VERSION"
 

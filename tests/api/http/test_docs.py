@@ -29,12 +29,11 @@ def test_every_parameter_is_documented(name: str) -> None:
 
 
 def test_limits_are_those_of_the_code() -> None:
-    assert f"| request line and headers | {parser.HEAD_LIMIT_BYTES // 1024} KiB |" in TEXT
+    assert f"| URL, and headers | {parser.URL_LIMIT_BYTES >> 20} MiB, {parser.HEAD_LIMIT_BYTES >> 10} KiB |" in TEXT
     assert f"{server.BODIES_LIMIT_BYTES >> 20} MiB |" in TEXT
     assert f"at most {protocol.MAX_DISPATCHED} requests per connection" in TEXT
     for state, sentence in [
         (State.RECEIVING, "a request must arrive within"),
         (State.IDLE, "an idle connection is closed after"),
-        (State.STALLED, "a client that does not read is disconnected after"),
     ]:
         assert f"| {sentence} | {server.TIME_LIMITS_S[state]:.0f} s |" in TEXT

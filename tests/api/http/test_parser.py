@@ -9,7 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.parser import HEAD_LIMIT_BYTES, BodyBudget, Event, ParserSignal, RequestParsed, RequestParser
+from fastkv.api.http.parser import (
+    HEAD_LIMIT_BYTES,
+    URL_LIMIT_BYTES,
+    BodyBudget,
+    Event,
+    ParserSignal,
+    RequestParsed,
+    RequestParser,
+)
 
 BODY_LIMIT_BYTES = 1000
 
@@ -165,7 +173,6 @@ HOST = b"Host: x"
         (head(HOST, b"Transfer-Encoding: chunked") + b"3e9\r\n" + b"v" * 1001, 413, "VALUE_TOO_LARGE"),
         (head(HOST, b"Transfer-Encoding: chunked") + b"1\r\nv\r\n" * 1001, 413, "VALUE_TOO_LARGE"),
         (head(HOST, b"Content-Length: 1", b"Expect: 200-ok"), 417, "EXPECTATION_FAILED"),
-        (b"GET /" + b"a" * HEAD_LIMIT_BYTES, 431, "HEADERS_TOO_LARGE"),
         (head(HOST, b"X: " + b"a" * HEAD_LIMIT_BYTES), 431, "HEADERS_TOO_LARGE"),
         (head(HOST, *[b"X: y"] * 12_000), 431, "HEADERS_TOO_LARGE"),
         (head(HOST)[:-2] + b"X: " + b"a" * 100_000, 431, "HEADERS_TOO_LARGE"),
@@ -190,6 +197,14 @@ def test_refused(data: bytes, status: int, code: str, step: int) -> None:
     assert read.budget.used_bytes == 0
     read.feed(good)
     assert len(read.requests) == (2 if read.reader.stopped else 3)
+
+
+def test_a_long_url_leaves_the_headers_their_limit() -> None:
+    path, read = b"/" + b"a" * (URL_LIMIT_BYTES - 1), Read()
+    for url in path, b"/short", path + b"a":
+        read.feed(b"GET %b HTTP/1.1\r\nHost: x\r\nX: %b\r\n\r\n" % (url, b"y" * (HEAD_LIMIT_BYTES - 100)))
+    assert [(each.path, each.failure) for each in read.requests[:2]] == [(path, None), (b"/short", None)]
+    assert [each.failure.status for each in read.requests if each.failure] == [431]
 
 
 PIECES = [PIPELINE, b"GET / HTTP/1.1\r\n", b"Host: x\r\n", b"Transfer-Encoding: chunked\r\n", b"\r\n", b"0\r\n"]

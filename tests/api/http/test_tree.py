@@ -45,5 +45,5 @@ def test_a_user_sees_only_readable_keys(node):
 
 def test_invalid_input_is_named(node):
     assert "not 'json'" in tree(node, "type=json")["error"]
-    assert "'prefix' has 5000 bytes" in tree(node, "prefix=" + "a" * 5000)["error"]
+    assert "'prefix' has 70000 bytes" in tree(node, "prefix=" + "a" * 70_000)["error"]
     assert "shorter pattern" in tree(node, f"match=*{'a' * 100}b*")["error"]

@@ -56,7 +56,7 @@ def test_a_long_reply_within_the_limit_is_complete(conn: Client) -> None:
     assert conn("MGET", *["big"] * 63) == [b"x" * MIB] * 63
 
 
-@pytest.mark.parametrize("write", [("SET", "k" * 4097, "v"), ("SET", "k", bytes(4 * MIB + 1))], ids=["key", "value"])
+@pytest.mark.parametrize("write", [("SET", "k" * 65_001, "v"), ("SET", "k", bytes(4 * MIB + 1))], ids=["key", "value"])
 def test_a_write_that_cannot_be_stored_aborts_its_transaction(conn: Client, write: tuple[str, ...]) -> None:
     conn("MULTI"), conn("INCR n"), conn(*write)
     assert is_error(conn("EXEC"), "EXECABORT")

@@ -17,8 +17,8 @@ pytestmark = pytest.mark.usefixtures("frozen_clock")
 @pytest.mark.parametrize("command", ["GET", "SETNX {} 1", "SET {} 1", "MSET a 1 {} 1", "INCR", "DEL a {}", "TTL"])
 def test_an_oversized_key_is_reported(conn, command):
     text = command if "{}" in command else f"{command} {{}}"
-    assert str(conn(text.format("k" * 4097))) == "ERR key length must be 1 to 4096 bytes, got 4097"
-    assert not isinstance(conn(text.format("k" * 4096)), Exception)
+    assert str(conn(text.format("k" * 65_001))) == "ERR key length must be 1 to 65000 bytes, got 65001"
+    assert not isinstance(conn(text.format("k" * 65_000)), Exception)
     assert conn("GET a") in (None, b"1")
 
 

@@ -20,7 +20,7 @@ from tests.framework.cluster import running_cluster
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-databases")]
 
 DATABASES = 4
-LONG = b"k" * 4096
+LONG = b"k" * 65_000
 Contents = dict[int, dict[bytes, bytes]]
 
 

@@ -81,7 +81,7 @@ def fill_databases(call: Any) -> int:
     fill(call)
     for db in (15, 1, 0):
         call("SELECT", db)
-        call("MSET", b"\xff\0", b"\0binary", "k" * 4096, db, "empty", "")
+        call("MSET", b"\xff\0", b"\0binary", "k" * 65_000, db, "empty", "")
         call("SET", "expiring", "v", "PXAT", DEADLINE_MS + db)
         call("RPUSH", "long", *range(db, 2000))
     return 19 + 3 * 5

@@ -59,7 +59,8 @@ def test_each_outcome_is_reported_and_a_dry_run_writes_nothing(node: Node, kv: C
     kv.put("told/old", "1")
     kv.put("told/same", "1")
     large = b"x" * 70_001
-    content = b"told/old,2\ntold/same,1\ntold/new,1\n" + b"k" * 4097 + b",1\nno value\ntold/old,3\ntold/large," + large
+    too_long = b"k" * 65_001
+    content = b"told/old,2\ntold/same,1\ntold/new,1\n" + too_long + b",1\nno value\ntold/old,3\ntold/large," + large
     status, out, _ = fastkv(node, "import", "-", "--dry-run", "--json", stdin=content)
     told = json.loads(out)
     assert (status, told["dry_run"], told["unchanged"]) == (1, True, 1)
@@ -68,7 +69,7 @@ def test_each_outcome_is_reported_and_a_dry_run_writes_nothing(node: Node, kv: C
     status, out, errors = fastkv(node, "import", "-", stdin=content)
     assert (status, out) == (1, b"1 new, 2 replaced, 1 unchanged, 3 refused\n")
     causes = errors.splitlines()
-    assert ["line 4:" in causes[1], "at most 4096 bytes" in causes[1]] == [True, True], causes
+    assert ["line 4:" in causes[1], "at most 65000 bytes" in causes[1]] == [True, True], causes
     assert causes[0] == "line 5: 1 columns, not 2"
     assert causes[2].startswith("line 7: 'told/large': ")
     assert {item.key: item.value for item in kv.scan("told/")} == {

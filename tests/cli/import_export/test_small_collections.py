@@ -54,6 +54,7 @@ def test_every_difference_is_replaced(node: Node, call: Any) -> None:
 
 
 def test_the_last_entry_wins_and_a_refused_one_spares_its_batch(node: Node, call: Any) -> None:
-    entries = [{"key": key, "type": "list", "elements": [str(n)]} for n, key in enumerate(("k", "k", "x" * 5000, "j"))]
+    keys = "k", "k", "x" * 70_000, "j"
+    entries = [{"key": key, "type": "list", "elements": [str(n)]} for n, key in enumerate(keys)]
     assert run(node, "-", *entries) == "2 new, 1 replaced, 0 unchanged, 1 refused\n"
     assert call("LRANGE", "k", 0, -1) == [b"1"]

@@ -82,8 +82,8 @@ def test_a_read_result_is_an_item() -> None:
 
 
 def test_invalid_keys_are_rejected() -> None:
-    for key in (b"", b"k" * 4097):
-        with pytest.raises(ValueError, match="key length must be 1 to 4096 bytes"):
+    for key in (b"", b"k" * 65_001):
+        with pytest.raises(ValueError, match="key length must be 1 to 65000 bytes"):
             encode_writes(Opcode.PUT, [(key, b"v")])
-        with pytest.raises(ValueError, match="key length must be 1 to 4096 bytes"):
+        with pytest.raises(ValueError, match="key length must be 1 to 65000 bytes"):
             encode_reads([key], 0, FACTORY)

@@ -19,7 +19,7 @@ class Text(str):
 
 
 text = st.text(max_size=8) | st.binary(max_size=8) | st.text(max_size=8).map(Text)
-texts = text | st.sampled_from(["k" * 4097, b"k" * 4096, None, 5, bytearray(b"k"), "\ud800"])
+texts = text | st.sampled_from(["k" * 65_001, b"k" * 65_000, None, 5, bytearray(b"k"), "\ud800"])
 of_value = partial(text_bytes, what="a value")
 
 

@@ -96,7 +96,7 @@ WRONG_WRITES = [
     (Opcode.DELETE, b"\1\0\0\0kv", Status.INVALID_REQUEST),
     (Opcode.PUT, b"\0\0\0\0v", Status.INVALID_KEY),
     (Opcode.DELETE, b"\0\0\0\0", Status.INVALID_KEY),
-    (Opcode.PUT, struct.pack("<HBB", 4097, 0, 0) + bytes(4097), Status.KEY_TOO_LARGE),
+    (Opcode.PUT, struct.pack("<HBB", 65_001, 0, 0) + bytes(65_001), Status.KEY_TOO_LARGE),
     (Opcode.PUT, put_body(b"k", bytes(VALUE_LIMIT + 1)), Status.VALUE_TOO_LARGE),
     (Opcode.PUT, put_body(b"k", lease=1), Status.UNSUPPORTED),
     (Opcode.PUT, put_body(b"k", session=(1, 2))[:12] + bytes(8) + b"k", Status.INVALID_REQUEST),
@@ -157,7 +157,7 @@ def test_session_and_idempotent_writes_are_accepted_unchanged(harness: IngressHa
 
 
 def test_the_largest_key_and_value_are_accepted(harness: IngressHarness) -> None:
-    assert harness.ask(Opcode.PUT, put_body(b"k" * 4096, bytes(VALUE_LIMIT))) == []
+    assert harness.ask(Opcode.PUT, put_body(b"k" * 65_000, bytes(VALUE_LIMIT))) == []
     assert not harness.nothing_taken()
 
 
@@ -288,7 +288,7 @@ def test_a_task_alone_makes_a_batch(harness: IngressHarness) -> None:
         (b"\3\0\1\0k", Status.INVALID_REQUEST),
         (b"\0\1\1\0k", Status.INVALID_REQUEST),
         (b"\0\0\0\0", Status.INVALID_KEY),
-        (b"\0\0\1\x10" + bytes(4097), Status.KEY_TOO_LARGE),
+        (b"\0\0\xe9\xfd" + bytes(65_001), Status.KEY_TOO_LARGE),
         (b"\2\0\0\0", Status.INVALID_KEY),
     ],
 )

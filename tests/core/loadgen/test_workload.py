@@ -138,7 +138,7 @@ def test_named_mixes_are_valid_workloads(name: str) -> None:
         {"keys": 0},
         {"mix": {"transact": 1}, "keys": 2},
         {"key_bytes": 4},
-        {"key_bytes": 4097},
+        {"key_bytes": 65_001},
         {"key_bytes": 8, "keys": 100_000},
         {"value_bytes": -1},
         {"consistency": 3},

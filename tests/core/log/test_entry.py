@@ -16,7 +16,7 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from tests.core.strategies import damaged, entry_lists, idempotency_keys, sessions, u8, u64, write_kinds
 from tests.reference import entry as reference
 
-keys = st.binary(min_size=1, max_size=40) | st.sampled_from([511, 512, 4096]).map(lambda length: b"k" * length)
+keys = st.binary(min_size=1, max_size=40) | st.sampled_from([511, 512, 4096, 65_000]).map(lambda length: b"k" * length)
 options = st.fixed_dictionaries(
     {},
     optional={"compare": u64, "lease": u64, "session": sessions | idempotency_keys, "db": u8, "key_type": u8},
@@ -84,7 +84,7 @@ def test_parsing_every_truncation_matches_the_reference(body: bytes) -> None:
         (b"", Status.INVALID_REQUEST),
         (b"\x00\x00\x00\x00", Status.INVALID_KEY),
         (b"\x01\x00\x00\x00", Status.INVALID_REQUEST),
-        (b"\x01\x10\x00\x00" + bytes(4097), Status.KEY_TOO_LARGE),
+        (b"\xe9\xfd\x00\x00" + bytes(65_001), Status.KEY_TOO_LARGE),
         (b"\x01\x00\x00\x00k" + bytes(11), Status.VALUE_TOO_LARGE),
         (b"\x01\x00\x08\x00k", Status.INVALID_REQUEST),
         (b"\x01\x00\x10\x00k\x00", Status.INVALID_REQUEST),
@@ -109,13 +109,13 @@ def test_a_delete_has_no_value() -> None:
     ("kind", "key", "value"),
     [
         (Kind.ENTRY_PUT, b"", b""),
-        (Kind.ENTRY_PUT, bytes(4097), b""),
+        (Kind.ENTRY_PUT, bytes(65_001), b""),
         (Kind.ENTRY_DELETE, b"k", b"v"),
         (Kind.NOOP, b"k", b""),
     ],
 )
 def test_encoder_rejects_commands_that_no_server_accepts(kind: Kind, key: bytes, value: bytes) -> None:
-    with pytest.raises(ValueError, match=r"key length must be 1 to 4096|invalid argument length"):
+    with pytest.raises(ValueError, match=r"key length must be 1 to 65000|invalid argument length"):
         encode_command(kind, key, value)
 
 

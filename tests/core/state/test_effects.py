@@ -24,7 +24,7 @@ def test_an_argument_beyond_the_last_is_not_read():
 
 
 @pytest.mark.parametrize(
-    "command", ["rename orphan k", f"pop:return {'h' * 5000} 1", "quota:set 255 0 1"], ids=["lease", "key", "quota"]
+    "command", ["rename orphan k", f"pop:return {'h' * 70_000} 1", "quota:set 255 0 1"], ids=["lease", "key", "quota"]
 )
 def test_a_change_that_could_not_be_applied_fails_its_request(command):
     store = {b"orphan": record(lease=7)}

@@ -1,22 +1,62 @@
-"""The limit on the number of leases in a cluster."""
+"""The limit on the number of leases in a cluster, and the work that many leases or long keys cause."""
 
 from __future__ import annotations
 
 import pytest
 
-from fastkv._core.codes import MAX_LEASES, LeaseOp, Status
+from fastkv._core.codes import MANY_LEASES_MIN_VERSION, MAX_KEY_BYTES, OLD_LEASES, Kind, LeaseOp, Status
+from fastkv._core.limits import RequestLimits
+from fastkv._core.log.command import encode_command
 from fastkv._core.state.apply import Table
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
+from fastkv.codec.record import TTL_FLAG
 from tests.core.tables import apply, batch_of
-from tests.core.transactions import lease
+from tests.core.transactions import lease, status_of, time
+
+GRANT = lease(LeaseOp.GRANT, ttl_ms=1000)
 
 
 @pytest.mark.long
 @pytest.mark.sample
 def test_one_lease_too_many_is_refused() -> None:
-    table, grant = Table({}.get), lease(LeaseOp.GRANT, ttl_ms=1000)
-    batch = batch_of([grant] * 1000)
-    done = 0
-    while done < MAX_LEASES - 1:
-        done += table.apply(batch, 0, min(1000, MAX_LEASES - 1 - done), done + 1)
-    statuses = [int.from_bytes(apply(table, [grant], done + more)[:2], "little") for more in (1, 2)]
-    assert statuses == [Status.OK, Status.TOO_MANY_LEASES]
+    def grant(memory_bytes: int, version: int) -> int:
+        table.set_limits(RequestLimits(memory_bytes), version=version)
+        return status_of(apply(table, [GRANT], table.leases.count + 1))
+
+    table, batch = Table({}.get), batch_of([GRANT] * 1000)
+    while (done := table.leases.count) < OLD_LEASES - 1:
+        table.apply(batch, 0, min(1000, OLD_LEASES - 1 - done), done + 1)
+    assert grant(64 << 20, MANY_LEASES_MIN_VERSION) == Status.OK
+    assert grant(64 << 20, MANY_LEASES_MIN_VERSION) == Status.TOO_MANY_LEASES
+    assert grant(1 << 30, MANY_LEASES_MIN_VERSION - 1) == Status.TOO_MANY_LEASES
+    assert grant(100 * (OLD_LEASES + 1), MANY_LEASES_MIN_VERSION) == Status.OK
+    assert grant(100 * (OLD_LEASES + 1), MANY_LEASES_MIN_VERSION) == Status.TOO_MANY_LEASES
+
+
+@pytest.mark.parametrize(("version", "left"), [(MANY_LEASES_MIN_VERSION - 1, 0), (MANY_LEASES_MIN_VERSION, 5)])
+def test_an_entry_expires_a_limited_number_of_empty_leases(version: int, left: int) -> None:
+    table = Table({}.get)
+    table.set_limits(RequestLimits(), version=version)
+    apply(table, [*[GRANT] * (MAX_EXPIRED_PER_ENTRY + 5), time(2000)])
+    assert table.leases.count == left
+
+
+def test_a_long_key_counts_as_several_when_it_expires() -> None:
+    table = Table({}.get)
+    keys = [b"%*d" % (MAX_KEY_BYTES, number) for number in range(3)]
+    puts = [(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, lease=TTL_FLAG | 10)) for key in keys]
+    apply(table, [time(1), *puts, time(20, 16)])
+    assert table.key_count == 1
+
+
+def test_a_checkpoint_takes_exactly_the_changed_leases() -> None:
+    def changes() -> dict[int, bool]:
+        return {int.from_bytes(key[1:]): record is not None for key, record in table.leases.take_changes()}
+
+    table = Table({}.get)
+    apply(table, [GRANT] * 200 + [lease(LeaseOp.REVOKE, 1), lease(LeaseOp.REVOKE, 200)])
+    assert changes() == dict.fromkeys(range(2, 200), True)
+    renewals = [lease(LeaseOp.KEEP_ALIVE, number) for number in (5, 6, 7, 5)]
+    apply(table, [*renewals, lease(LeaseOp.REVOKE, 5)], 203)
+    assert changes() == {5: False, 6: True, 7: True}
+    assert changes() == {}

@@ -19,14 +19,14 @@ from tests.storage.extended_keys import LONG, record, stored_format
 from tests.storage.stores import MAP_BYTES, OpenStore
 
 DATABASES = (0, 0, 0, 1, 15, PRIVATE_DB)
-LENGTHS = (1, 2, 478, 479, 480, 481, 482, 510, 511, 512, 600, 958, 959, 960, 961, 2026, MAX_KEY_BYTES)
+LENGTHS = (1, 2, 478, 479, 480, 481, 482, 510, 511, 512, 600, 958, 959, 960, 961, 2026)
 
 
-def random_user_key(rng):
+def random_user_key(rng, lengths):
     """Return a key near a length at which the format changes, which differs from many others in a single byte."""
-    key = bytearray(rng.choice((b"\0", b"p", b"\xff")) * rng.choice(LENGTHS))
+    key = bytearray(rng.choice((b"\0", b"p", b"\xff")) * rng.choice(lengths))
     for _ in range(rng.randrange(3)):
-        key[min(len(key), rng.choice(LENGTHS)) - 1] = rng.choice(b"\0\1p\xff")
+        key[min(len(key), rng.choice(lengths)) - 1] = rng.choice(b"\0\1p\xff")
     return bytes(key)
 
 
@@ -38,11 +38,12 @@ def edit_trie(path, edit):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_the_store_is_a_sorted_map_of_internal_keys(tmp_path, seed):
-    rng, model = random.Random(seed), {}
+@pytest.mark.parametrize("longest", [4096, pytest.param(MAX_KEY_BYTES, marks=pytest.mark.long)])
+def test_the_store_is_a_sorted_map_of_internal_keys(tmp_path, seed, longest):
+    rng, model, lengths = random.Random(seed), {}, (*LENGTHS, longest)
     for index in range(1, 5):
         with OpenStore(tmp_path) as opened:         # verifies the file
-            keys = [internal_key(rng.choice(DATABASES), random_user_key(rng)) for _ in range(300)]
+            keys = [internal_key(rng.choice(DATABASES), random_user_key(rng, lengths)) for _ in range(300)]
             changes = {key: record(rng.randbytes(rng.choice((3, 3000))), rng.randrange(2)) for key in keys[:250]}
             changes |= dict.fromkeys(keys[250:] + rng.sample(sorted(model), len(model) // 2))
             opened.write(changes, index)
@@ -52,7 +53,7 @@ def test_the_store_is_a_sorted_map_of_internal_keys(tmp_path, seed):
             assert dict(opened.store.leased()) == {key: 1 for key, found in model.items() if found[24]}
             view, ordered = opened.store.view(), sorted(model.items())
             for _ in range(60):
-                bounds = [rng.choice((b"", random_user_key(rng), random_user_key(rng))) for _ in range(2)]
+                bounds = [random_user_key(rng, lengths) if rng.randrange(3) else b"" for _ in range(2)]
                 start, end = internal_range(rng.choice(DATABASES), *bounds)
                 wanted = [item for item in ordered if start <= item[0] and (not end or item[0] < end)]
                 assert list(view.range(start, end, False)) == wanted

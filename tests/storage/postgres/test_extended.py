@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from fastkv._core.codes import PRIVATE_DB
+from fastkv._core.codes import MAX_KEY_BYTES, PRIVATE_DB
 from fastkv._core.internal_key import internal_key
 from fastkv.cli import cli
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
@@ -30,6 +30,8 @@ from tests.offline.every_record import (
     LONG_TEXT_KEY,
     USER_KEYS,
     at_version,
+    delete,
+    put,
 )
 from tests.storage.postgres.engines import Engine
 from tests.storage.postgres.mirrors import NOTHING, Items, opened, record, rows, settings, write
@@ -87,6 +89,22 @@ def test_every_record_is_shown_rebuilt_and_restored(server: Server, tmp_path: Pa
         assert "do not match their state hash" in problem
         server.execute(problem.split("`")[1])
         assert not server.ask("SELECT FROM node_1.all_kv")
+
+
+def test_the_longest_keys_are_shown_and_rebuilt(server: Server, tmp_path: Path) -> None:
+    engine, rng = Engine(settings(server, "node_1")), random.Random(1)
+    binary, text, deleted = rng.randbytes(MAX_KEY_BYTES), rng.randbytes(MAX_KEY_BYTES // 2).hex(), b"k" * MAX_KEY_BYTES
+    state = RestartableState(tmp_path / "store", engine=engine)
+    for entry in at_version(11), put(binary, db=2), put(text.encode()), put(deleted), delete(deleted):
+        state.apply(entry)
+        state.checkpoint()
+    contents = state.contents()
+    state.stop()
+    assert server.ask("SELECT db, key FROM node_1.all_kv ORDER BY db") == [(0, text), (2, "\\x" + binary.hex())]
+    shutil.rmtree(tmp_path / "store")
+    rebuilt = RestartableState(tmp_path / "store", engine=engine, lost=True)
+    assert rebuilt.contents() == contents
+    rebuilt.stop()
 
 
 @pytest.mark.sample

@@ -37,6 +37,7 @@ from fastkv._core.state.store.store_lookup import TooLong
 
 cdef enum:
     PAGE_KEYS = 256
+    PAGE_BYTES = 1 << 20
     WORK_PER_KEY = 4
     ITEM_HEADER_BYTES = 8           # see `TableView.scan`
     UNLIMITED = 0x7FFF_FFFF
@@ -82,6 +83,7 @@ cdef class Search:
     cdef bytes end                  # empty if that is unbounded
     cdef bytes wanted_type          # None for any
     cdef bint with_expired
+    cdef bint is_direct_flush
     cdef list found
     cdef Py_ssize_t found_bytes
 
@@ -102,10 +104,12 @@ cdef class Search:
         cdef bytes end = key_bytes(to_internal_end(self.c.db, self.end, len(self.end), &buffer))
         cdef bint more = first < end
         cdef Py_ssize_t count
-        while more and limit:
-            items, count, last, more = workspace.table.scan_now(position, end, min(limit, PAGE_KEYS), 0, False, True)
+        while more and limit > 0:
+            items, count, last, more = workspace.table.scan_now(
+                position, end, min(limit, PAGE_KEYS), PAGE_BYTES, False, True)
             self.add_applied(items)
-            position, limit = last + b"\0", limit - count
+            position = last + b"\0"
+            limit -= max(count, len(items) * PAGE_KEYS // PAGE_BYTES)       # a very long key counts as several
             workspace.check_time()  # a scan may pass many deleted keys
             if is_lone_read(self.c):
                 workspace.began_s = 0
@@ -151,6 +155,8 @@ cdef class Search:
             self.c.workspace.uses_time = True
         elif self.wanted_type in (None, type_name(key_type)) and matches(self.c.workspace, self.pattern, key):
             self.found_bytes += len(key)
+            if self.is_direct_flush and self.found_bytes > MAX_DIRECT_FLUSH_BYTES:
+                raise Abort(NEEDS_RANGES)
             self.c.reply.check_limit(self.found_bytes)
             self.c.workspace.check(Limit.INTERMEDIATE_MEMORY, self.found_bytes + FOUND_KEY_BYTES * len(self.found))
             self.found.append(key)
@@ -269,6 +275,7 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
         c.db = db
         search = Search(c, b"*")
         search.with_expired = True
+        search.is_direct_flush = not c.is_nested
         count += count_keys(c)
         if count > MAX_KEYS_PER_ENTRY and not c.is_nested:
             raise Abort(NEEDS_RANGES)

@@ -262,6 +262,7 @@ cdef class LmdbSearch(StoreLookup):
         return found
 
     cdef int follow_link(self, Walk* walk, const uint8_t* chunk, const uint8_t* child_id) noexcept nogil:
+        walk.left_bytes -= CHUNK_BYTES
         cdef int found = self.visit_trie_node(
             walk, Key(child_id, NODE_BYTES), after_chunk(walk.trie_start, chunk), after_chunk(walk.trie_end, chunk))
         if found == ON_DISK or found == CORRUPT:

@@ -36,7 +36,7 @@ cdef enum:
     NODE_HEADER = 8
     LEVELS = 32                     # LMDB's maximum tree depth
     MAX_REPORTED = 64
-    VALUE_LIMIT = 1 << 29           # larger than any record or free-page list
+    VALUE_LIMIT = 1 << 30           # larger than any record or free-page list
     LEASE_AT = 24                   # offset of the lease field in a record
     SUMMARY_BYTES = <int>RECORD_HEADER_BYTES + <int>HEAD_BYTES      # what `leased` and `usage` need of a record
     LEASED_HEADER = 10              # header of a key in `leased`: `u64 lease field | u16 key bytes`

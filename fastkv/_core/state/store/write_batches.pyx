@@ -8,12 +8,13 @@ from fastkv._core.internal_key cimport Key, key_bytes, to_short
 def take_batch(items, Py_ssize_t limit, Py_ssize_t limit_bytes):
     """Take the next batch from an iterator of (key, record or None). Return (pairs to write, keys to delete).
 
-    A batch ends after `limit` items, or with the record that reaches `limit_bytes`. Both lists are empty at the end.
+    A batch ends after `limit` items, or with the item that reaches `limit_bytes`. Both lists are empty at the end.
     """
     cdef list written = [], deleted = []
     cdef tuple item
     for item in items:
         key, record = item
+        limit_bytes -= len(key)
         if record is None:
             deleted.append(key)
         else:

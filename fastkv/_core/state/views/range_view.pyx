@@ -162,7 +162,7 @@ def pack(items, span):
     for key, record in items:
         put_item(out, Key(<const uint8_t*><char*>key, len(key)), Key(<const uint8_t*><char*>record, len(record)))
         left -= 1
-        left_bytes -= len(record)
+        left_bytes -= len(key) + len(record)
         if left <= 0 or left_bytes <= 0:
             return out.take(), False
     return out.take(), True

@@ -30,7 +30,7 @@ cdef class RangeWalk:
         if self.ends_chunk() and not self.next_chunk() or not self.found.advance():
             return False
         self.chunk_keys += 1
-        self.chunk_bytes += min(self.found.record.nbytes, self.max_record_bytes)
+        self.chunk_bytes += len(self.found.key) + min(self.found.record.nbytes, self.max_record_bytes)
         return True
 
     cdef bint next_chunk(self) except -1:

@@ -17,6 +17,7 @@ from fastkv._core.state.memory.memtable cimport (
 
 cdef enum:
     MIN_GAP_KEYS = 32               # skipping a gap costs as much as reading this many deleted keys
+    VISITED_BYTES = 256             # reading this much of a long key costs as much as reading a short one
 
 
 cdef class Gaps:
@@ -208,7 +209,7 @@ cdef class Merge:
         if key is None:
             return False
         self.key = key
-        self.view.examined_keys += 1
+        self.view.examined_keys += 1 + len(key) // VISITED_BYTES
         if self.older.key == key:
             found = self.older.record
             self.older.advance()

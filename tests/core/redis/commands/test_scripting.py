@@ -439,8 +439,8 @@ OVER_A_LIMIT = {
     "memory for JSON": ("cjson.decode('[' .. ('[],'):rep(4e5) .. '1]')", "not enough memory"),
     "JSON": ("cjson.encode(repeated(ARGV[1], 20))", "not enough memory"),
     "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "half of limits.request_memory_bytes"),
-    "written key": ("redis.call('set', ('k'):rep(4097), 1)", "key length must be"),
-    "read key": ("redis.pcall('get', ('k'):rep(4097))", "key length must be"),
+    "written key": ("redis.call('set', ('k'):rep(65001), 1)", "key length must be"),
+    "read key": ("redis.pcall('get', ('k'):rep(65001))", "key length must be"),
     "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "4,194,305 bytes, and the limit is 4,194,304"),
 }
 CALLERS = {
