@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from fastkv.config.memory_budget import has_rlimit
+from fastkv.config.memory_budget import WATCH_BYTES, has_rlimit
 
 CONNECTION_BYTES = 6 << 10
 HTTP2_BYTES = 28 << 10
@@ -19,7 +19,6 @@ STRING_BYTES = 64
 REQUEST_BYTES = 1 << 10
 TASK_BYTES = 6 << 10
 """A coroutine that waits for the node."""
-WATCH_BYTES = 2 << 10
 
 
 def strings_bytes(strings: Collection[bytes]) -> int:

@@ -36,6 +36,8 @@ REQUEST_SHARES = {
     "raft.max_uncommitted_bytes": (2, 64 * MIB),
 }
 """A setting's default is at most this fraction of `limits.request_memory_bytes`, or else its default in 0.3."""
+WATCH_BYTES = 2 << 10
+"""A watch, without its keys."""
 LMDB_DIRTY_BYTES = 512 * MIB
 """LMDB writes the pages of a transaction to the file once it has this many in memory."""
 ADDRESS_SPACE_SHARE = 4
@@ -110,6 +112,11 @@ class MemoryBudget:
     def client_bytes(self) -> int:
         """The buffers of all clients together, once the process uses more than `pressure_bytes`."""
         return self.share(8)
+
+    @property
+    def watches(self) -> int:
+        """How many watches fit into the clients' share."""
+        return self.client_bytes // WATCH_BYTES
 
     @property
     def receive_bytes(self) -> int:

@@ -26,6 +26,8 @@ KIB = 1024
 MIB = 1024 * KIB
 GIB = 1024 * MIB
 
+DAY_MS = 86_400_000
+MAX_COUNT = (1 << 31) - 1
 MAX_REDIS_TIMEOUT_S = (1 << 31) - 1
 HTTP_PORT_OFFSET = 920
 """The default HTTP port is the binary protocol port minus this offset: 9001 gives 8081."""
@@ -417,11 +419,11 @@ class Limits:
     request_memory_bytes: int = integer(
         1 * GIB, "bytes", 64 * MIB, 4 * GIB, "The memory that one [request](limits.md) may use on each node."
     )
-    request_duration_ms: int = integer(5000, "ms", 100, 600_000, "How long one request may run.")
+    request_duration_ms: int = integer(5000, "ms", 100, DAY_MS, "How long one request may run.")
     databases: int = integer(16, "databases", 1, 255, "The number of databases.")
-    value_bytes: int = integer(64 * MIB, "bytes", 1, 256 * MIB, "The maximum size of a value.")
+    value_bytes: int = integer(64 * MIB, "bytes", 1, 512 * MIB, "The maximum size of a value.")
     client_frame_bytes: int = integer(
-        128 * MIB, "bytes", 64 * KIB, 512 * MIB, "The maximum size of a client's frame or Redis command."
+        128 * MIB, "bytes", 64 * KIB, 768 * MIB, "The maximum size of a client's frame or Redis command."
     )
     peer_frame_bytes: int = integer(
         512 * MIB, "bytes", 1 * MIB, 1 * GIB,
@@ -430,18 +432,20 @@ class Limits:
     hello_bytes: int = integer(
         4096, "bytes", 512, 64 * KIB, "The maximum size of a frame before the handshake is complete."
     )
-    http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 512 * MIB, "The maximum size of an HTTP request body.")
+    http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 768 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
-        16_384, "connections", 8, 1_000_000,
+        16_384, "connections", 8, MAX_COUNT,
         "The maximum number of clients on [each group of ports](capacity.md#connections).",
     )
     output_bytes: int = integer(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "The maximum size of a client's unread replies. Beyond it, its requests wait, and it is disconnected after 30 "
-        "s without progress.",
+        "The maximum size of a client's unread replies. Beyond it, its requests wait.",
+    )
+    output_timeout_s: int = integer(
+        30, "s", 1, MAX_REDIS_TIMEOUT_S, "How long such a client may read nothing before it is disconnected."
     )
     request_timeout_ms: int = integer(
-        5000, "ms", 100, 600_000,
+        5000, "ms", 100, DAY_MS,
         "The request timeout. After it, a write fails with OUTCOME_UNKNOWN and a read with TIMEOUT.",
     )
     leader_wait_ms: int = integer(
@@ -450,7 +454,7 @@ class Limits:
     scan_page_items: int = integer(1000, "items", 1, 100_000, "The maximum number of items in one page of a scan.")
     scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")
     etcd_range_bytes: int = integer(
-        256 * MIB, "bytes", 64 * KIB, 1 * GIB,
+        256 * MIB, "bytes", 64 * KIB, 64 * GIB,
         "The memory for one etcd Range that is not [streamed](etcd.md#large-ranges). All Range requests together may "
         "use twice as much.",
     )
@@ -474,23 +478,23 @@ class Limits:
     sessions: int = integer(
         4096, "sessions", 1, 65_536, "The maximum number of client sessions. The least recently used one is evicted."
     )
-    watches: int = integer(16_384, "watches", 0, 1_000_000, "The maximum number of watches on one node.")
+    watches: int = integer(262_144, "watches", 0, MAX_COUNT, "The maximum number of watches on one node.")
     watch_bytes: int = integer(
-        1 * MIB, "bytes", 4 * KIB, 1 * GIB,
+        1 * MIB, "bytes", 4 * KIB, 64 * GIB,
         "The maximum size of changes buffered for a watcher that is not reading. Beyond it, the watch is cancelled; "
         "an etcd watch pauses instead.",
     )
     subscriber_bytes: int = integer(
-        32 * MIB, "bytes", 4 * KIB, 1 * GIB,
+        32 * MIB, "bytes", 4 * KIB, 64 * GIB,
         "The maximum size of messages buffered for a Redis subscriber. Beyond it, the subscriber is disconnected.",
     )
     tracked_keys: int = integer(
-        0, "keys", 0, 2**31 - 1,
+        0, "keys", 0, MAX_COUNT,
         "The maximum number of keys tracked for [client-side caching](redis.md#client-side-caching). 0: only the "
         "memory budget limits them.",
     )
     pipeline_bytes: int = integer(
-        64 * MIB, "bytes", 64 * KIB, 1 * GIB,
+        64 * MIB, "bytes", 64 * KIB, 64 * GIB,
         "The maximum size of a Redis client's [queued commands](redis.md#pipelines).",
     )
 
@@ -631,7 +635,7 @@ class ConsoleSettings:
 
 @dataclass(frozen=True, slots=True)
 class BackupSettings:
-    """Log archiving for point-in-time restore, and the backup rate limit."""
+    """Log archiving for point-in-time restore, and the limits on backups."""
 
     archive_dir: str = optional_path(
         "Where to archive the log for [point-in-time recovery](backup.md#point-in-time-recovery). Each node uses its "
@@ -643,6 +647,9 @@ class BackupSettings:
     )
     max_bytes_per_s: int = integer(
         152 * MIB, "bytes", 1 * MIB, 64 * GIB, "The total rate at which this node sends backups."
+    )
+    max_concurrent: int = integer(
+        16, "backups", 1, 1024, "How many backups this node sends at a time. Each pins old pages of the store."
     )
 
 

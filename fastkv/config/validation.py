@@ -20,6 +20,8 @@ ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
+MAX_MIRRORED_VALUE_BYTES = 256 * MIB
+"""A binary value doubles as text, and PostgreSQL's fields have less than 1 GiB."""
 ETCD_HISTORY_DISK_BYTES = 2 << 30
 """etcd's default quota, which its history counts against."""
 MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
@@ -72,6 +74,7 @@ def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
     request_bytes = config.limits.request_memory_bytes if is_set else defaults["limits.request_memory_bytes"]
     for path, (fraction, min_bytes) in REQUEST_SHARES.items():
         defaults[path] = min(attrgetter(path)(config), max(request_bytes // fraction, min_bytes))
+    defaults["limits.watches"] = min(config.limits.watches, budget.watches)
     defaults["storage.lmdb_map_bytes"] = fit_map(config.storage.lmdb_map_bytes)
     if config.server.etcd_port:
         defaults["history.disk_bytes"] = ETCD_HISTORY_DISK_BYTES
@@ -118,6 +121,11 @@ def validate_config(config: NodeConfig, origins: Origins) -> None:
                 f"{FRAME_SLACK_BYTES}, which is {min_batch_bytes}",
                 also="raft.max_append_bytes",
             )
+    if config.storage.engine == "postgres" and limits.value_bytes > MAX_MIRRORED_VALUE_BYTES:
+        _raise_invalid(
+            origins, "limits.value_bytes", limits.value_bytes,
+            f"at most {MAX_MIRRORED_VALUE_BYTES} with the PostgreSQL mirror", also="storage.engine",
+        )
     _check_tls(config, origins)
     if config.auth.enabled and len(config.cluster.nodes) > 1 and not config.tls.enabled:
         raise ConfigError(

@@ -110,7 +110,7 @@ class NodeBuilder:
             node_id=config.node_id,
             map_bytes=storage.lmdb_map_bytes,
             post_to_loop=post_to_loop,
-            max_views=limits.snapshots,
+            max_views=limits.snapshots + config.backup.max_concurrent,      # each has a read transaction
             verify_bytes=storage.verify_bytes,
             on_checkpoint=on_checkpoint,
             throttle=Throttle(lambda: self.log),

@@ -216,7 +216,10 @@ class Runtime:
             connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,
         )  # fmt: skip
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
-        backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
+        backups = BackupServer(
+            self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s,
+            max_concurrent=config.backup.max_concurrent,
+        )  # fmt: skip
         self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
         self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self.binary = BinaryServer(

@@ -210,14 +210,15 @@ class Client:
 
 
 @asynccontextmanager
-async def serving() -> AsyncIterator[Server]:
+async def serving(output_timeout_s: float = 30) -> AsyncIterator[Server]:
     """Run a server on a free port."""
     owner = Server()
 
     def accept() -> ObservedConnection:
         return ObservedConnection(
-            owner.outbox, owner.ingress, owner, hello_limit_bytes=HELLO_LIMIT, output_limit_bytes=OUTPUT_LIMIT
-        )
+            owner.outbox, owner.ingress, owner, hello_limit_bytes=HELLO_LIMIT, output_limit_bytes=OUTPUT_LIMIT,
+            output_timeout_s=output_timeout_s,
+        )  # fmt: skip
 
     server = await asyncio.get_running_loop().create_server(accept, "127.0.0.1", 0)
     owner.address = server.sockets[0].getsockname()

@@ -16,11 +16,11 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
-from fastkv.api.binary.backup_sender import MAX_BACKUPS
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.connection import Connection
 from fastkv.client.settings import Settings
+from fastkv.config.settings import BackupSettings
 from fastkv.errors import NotDone, Overloaded, Unavailable
 from fastkv.wire.backup import BackupRequest, encode_backup_request
 from tests.e2e.backup_helpers import new_cluster, restore, restored_cluster, save, snapshot
@@ -271,7 +271,8 @@ def test_a_dead_node_is_skipped_and_without_a_majority_only_a_stale_backup_works
 def test_a_node_limits_concurrent_backups_and_keeps_serving(old: Cluster) -> None:
     async def ask() -> None:
         address, settings = Address.parse(old.nodes["node-1"].endpoint), Settings(connect_timeout_s=60)
-        downloads = [await Download.open(address, settings, stale=False, timeout_s=60) for _ in range(MAX_BACKUPS)]
+        count = BackupSettings().max_concurrent
+        downloads = [await Download.open(address, settings, stale=False, timeout_s=60) for _ in range(count)]
         with pytest.raises(Overloaded, match="too many backups"):
             await Download.open(address, settings, stale=False, timeout_s=60)
         memory = memoryview(bytearray(1 << 20))

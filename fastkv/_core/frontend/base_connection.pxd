@@ -17,6 +17,7 @@ cdef class BaseConnection(Sink):
     cdef bint reading
     cdef bint output_full               # the transport holds more than `output_limit_bytes`
     cdef Py_ssize_t output_limit_bytes
+    cdef double output_timeout_s
     cdef object timer                   # runs `_check_output` while the transport holds bytes
     cdef uint64_t queued_bytes          # total passed to the transport
     cdef uint64_t drained_bytes         # how many of those bytes were sent at the last check

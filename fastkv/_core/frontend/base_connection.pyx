@@ -3,7 +3,7 @@
 They are written directly to the socket while the transport has nothing queued, and through the transport if the
 kernel's buffer is full or the connection uses TLS.
 
-A client that reads nothing for `STALL_TIMEOUT_S` is disconnected if its unread replies exceed the output limit, or if
+A client that reads nothing for `output_timeout_s` is disconnected if its unread replies exceed the output limit, or if
 the connection is closing. The transport would otherwise wait for it forever.
 """
 
@@ -26,7 +26,6 @@ cdef extern from "<sys/socket.h>" nogil:
 
 log = logging.getLogger(__name__)
 
-STALL_TIMEOUT_S = 30.0
 STALL_CHECK_S = 1.0
 
 # Short requests can have long replies, so one socket read can request gigabytes. Reads are rejected once this multiple
@@ -37,7 +36,7 @@ cdef Py_ssize_t UNREAD_FACTOR = 4
 cdef class BaseConnection(Sink):
     """Base class of binary and Redis connections. A subclass parses requests and writes its replies to `out`."""
 
-    def __init__(self, Outbox outbox not None, Py_ssize_t output_limit_bytes):
+    def __init__(self, Outbox outbox not None, Py_ssize_t output_limit_bytes, double output_timeout_s):
         Sink.__init__(self, outbox)
         self.out = WriteBuffer()
         self.transport = None
@@ -46,6 +45,7 @@ cdef class BaseConnection(Sink):
         self.queued = self.output_full = False
         self.reading = True
         self.output_limit_bytes = output_limit_bytes
+        self.output_timeout_s = output_timeout_s
         self.limited = False
         self.in_flight = 0
 
@@ -202,10 +202,10 @@ cdef class BaseConnection(Sink):
             self.stalled_checks = 0
         elif self.on_stall():
             self.stalled_checks += 1
-            if self.stalled_checks * STALL_CHECK_S >= STALL_TIMEOUT_S:
+            if self.stalled_checks * STALL_CHECK_S >= self.output_timeout_s:
                 log.warning(
                     "disconnecting the client at %s: it has read none of %d bytes for %g s",
-                    self.get_extra_info("peername"), held_bytes, STALL_TIMEOUT_S)
+                    self.get_extra_info("peername"), held_bytes, self.output_timeout_s)
                 self.abort()
 
     cdef bint on_stall(self) except -1:

@@ -34,7 +34,8 @@ class BinaryConnection(BaseConnection, asyncio.BufferedProtocol):
     peer_id: str
     silent: bool
     def __init__(
-        self, outbox: Outbox, ingress: Ingress, owner: Owner, *, hello_limit_bytes: int, output_limit_bytes: int
+        self, outbox: Outbox, ingress: Ingress, owner: Owner, *, hello_limit_bytes: int, output_limit_bytes: int,
+        output_timeout_s: float = 30,
     ) -> None: ...
     def configure(
         self, role: int, peer_id: str, frame_limit_bytes: int, caller: Any = None, address: RateLimiter | None = None

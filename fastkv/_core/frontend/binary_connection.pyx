@@ -89,9 +89,9 @@ cdef class BinaryConnection(BaseConnection):
 
     def __init__(
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
-        Py_ssize_t hello_limit_bytes, Py_ssize_t output_limit_bytes,
+        Py_ssize_t hello_limit_bytes, Py_ssize_t output_limit_bytes, double output_timeout_s=30,
     ):
-        BaseConnection.__init__(self, outbox, output_limit_bytes)
+        BaseConnection.__init__(self, outbox, output_limit_bytes, output_timeout_s)
         self.reader = FrameReader(hello_limit_bytes)
         self.reserved = {}
         self.ingress = ingress

@@ -46,7 +46,7 @@ cpdef enum:
     MAX_UNTRUSTED_BYTES = 64 << 10      # of the open calls of a connection that is not trusted
 
 cdef enum:
-    STALL_TIMEOUT_MS = 30_000           # to send the rest of a request, or to read any of a large backlog
+    STALL_TIMEOUT_MS = 30_000           # to send the rest of a request
     SMALL_REQUEST_BYTES = 1024          # always accepted, so that large ones cannot crowd them out
     CALL_BYTES = 512                    # about what an open call costs without its metadata and messages
     MAX_PATH_BYTES = 1024
@@ -562,8 +562,8 @@ cdef class GrpcConnection(BaseConnection):
     cdef public RateLimiter address
     cdef readonly bint has_calls        # whether the client has ever started a call
 
-    def __init__(self, Endpoint endpoint not None, owner, *, Py_ssize_t output_limit_bytes):
-        BaseConnection.__init__(self, endpoint.outbox, output_limit_bytes)
+    def __init__(self, Endpoint endpoint not None, owner, *, Py_ssize_t output_limit_bytes, double output_timeout_s=30):
+        BaseConnection.__init__(self, endpoint.outbox, output_limit_bytes, output_timeout_s)
         self.endpoint, self.owner, self.input_limit_bytes = endpoint, owner, owner.input_limit_bytes
         self.callers, self.calls, self.blocked, self.ready = {}, {}, {}, []
         set_up_library()
@@ -779,7 +779,8 @@ cdef class GrpcConnection(BaseConnection):
             self.stalled_since_ms = 0
         elif not self.stalled_since_ms:
             self.stalled_since_ms = now_ms
-        elif now_ms - self.stalled_since_ms >= STALL_TIMEOUT_MS and not self.output_full:   # see `_check_output`
+        elif now_ms - self.stalled_since_ms >= 1000 * self.output_timeout_s and not self.output_full:
+            # A full transport is left to `_check_output`.
             self.refuse(f"fastkv: the client has read none of {self.output_bytes} bytes for too long")
 
     # -- output --------------------------------------------------------------------------------------------------------

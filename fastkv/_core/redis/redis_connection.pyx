@@ -138,7 +138,7 @@ cdef class RedisConnection(Dispatcher):
 
     def __init__(self, Outbox outbox not None, CommandIngress commands not None, owner, config):
         limits = config.limits
-        BaseConnection.__init__(self, outbox, limits.output_bytes)
+        BaseConnection.__init__(self, outbox, limits.output_bytes, limits.output_timeout_s)
         self.reader, self.commands, self.owner = RequestReader(limits.client_frame_bytes), commands, owner
         self.pipeline_limit_bytes, self.activity = limits.pipeline_bytes, commands.engine.activity
         self.state, self.pipeline, self.keeps_pops = ClientState(), Pipeline(), config.server.redis_pop_recovery

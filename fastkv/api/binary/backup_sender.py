@@ -30,8 +30,6 @@ log = logging.getLogger(__name__)
 Deliver = Callable[[int, bytes], None]
 """Receives the status and the body of the response."""
 
-MAX_BACKUPS = 4
-"""The maximum number of concurrent backups. Each one pins old pages of the store."""
 STALLED_S = 60
 """A backup is aborted if its client reads nothing for this long."""
 BACKUP_GONE = b"the requested snapshot is no longer available; restart the backup"
@@ -56,10 +54,11 @@ class _PendingBackup:
 class BackupServer:
     """Serves the backups of one node. Runs on its event loop."""
 
-    def __init__(self, node: Node, store: LmdbStore, *, bytes_per_s: int) -> None:
+    def __init__(self, node: Node, store: LmdbStore, *, bytes_per_s: int, max_concurrent: int) -> None:
         self._node = node
         self._store = store
         self._bytes_per_s = bytes_per_s
+        self._max_concurrent = max_concurrent
         self._pending: dict[object, _PendingBackup] = {}
         self._sending: dict[LmdbStream, socket.socket] = {}
 
@@ -130,8 +129,9 @@ class BackupServer:
 
     def _prepare(self, client: object, request: BackupRequest, deliver: Deliver) -> None:
         self.on_disconnect(client)
-        if len(self._pending) + len(self._sending) >= MAX_BACKUPS:
-            deliver(Status.OVERLOADED, f"too many backups in progress on this node (limit {MAX_BACKUPS})".encode())
+        if len(self._pending) + len(self._sending) >= self._max_concurrent:
+            text = f"too many backups on this node: the limit is {self._max_concurrent} (backup.max_concurrent)"
+            deliver(Status.OVERLOADED, text.encode())
             return
         pending = self._pending[client] = _PendingBackup()
 

@@ -175,6 +175,7 @@ class BinaryServer:
             self,
             hello_limit_bytes=limits.hello_bytes,
             output_limit_bytes=limits.output_bytes,
+            output_timeout_s=limits.output_timeout_s,
         )
 
     # -- connection callbacks ----------------------------------------------------------------------------------------

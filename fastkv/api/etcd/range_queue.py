@@ -24,7 +24,6 @@ SMALL_BYTES = 64 << 10
 """A call that needs less memory is never refused for it, so large lists do not starve small ones."""
 WINDOW_BYTES = 1 << 20
 """A streamed response waits while more of it is unsent."""
-STALL_TIMEOUT_S = 30
 
 
 class Job(Protocol):
@@ -48,6 +47,7 @@ class RangeQueue:
     def __init__(self, service: NodeService) -> None:
         self._service = service
         self._limit_bytes = service.config.limits.etcd_range_bytes
+        self._timeout_s = service.config.limits.output_timeout_s
         self._jobs: dict[Job, int] = {}
         """The memory counted for each job."""
         self._ready: deque[Job] = deque()
@@ -123,9 +123,9 @@ class RangeQueue:
         def check_progress() -> None:
             resume()
             if call.unsent_bytes() == unsent_bytes:
-                call.finish(Code.DEADLINE_EXCEEDED, f"fastkv: the client has read nothing for {STALL_TIMEOUT_S} s")
+                call.finish(Code.DEADLINE_EXCEEDED, f"fastkv: the client has read nothing for {self._timeout_s} s")
 
-        timer = asyncio.get_running_loop().call_later(STALL_TIMEOUT_S, check_progress)
+        timer = asyncio.get_running_loop().call_later(self._timeout_s, check_progress)
         call.on_drained = call.on_close = resume
 
     def _reserve(self, job: Job, response_bytes: int, nbytes: int) -> bool:

@@ -283,8 +283,11 @@ class EtcdServer:
         """Return the protocol for a new connection."""
         if not is_http2:
             return self.gateway.create_protocol()
-        limit_bytes = self._service.config.limits.output_bytes
-        return cast(asyncio.Protocol, GrpcConnection(self.endpoint, self, output_limit_bytes=limit_bytes))
+        limits = self._service.config.limits
+        connection = GrpcConnection(
+            self.endpoint, self, output_limit_bytes=limits.output_bytes, output_timeout_s=limits.output_timeout_s
+        )
+        return cast(asyncio.Protocol, connection)
 
     def _tick(self) -> None:
         now_ms = int(time.monotonic() * 1000)

@@ -33,10 +33,9 @@ CLOSE_GRACE_S = 5.0
 TIME_LIMITS_S = {
     State.IDLE: 75.0,
     State.RECEIVING: 30.0,
-    State.STALLED: 30.0,
     State.LINGERING: 2.0,
 }
-"""The timeout of each connection state. WORKING needs none, because the node times out each request itself."""
+"""The timeout of each connection state. STALLED has a setting, and in WORKING the node times out each request."""
 
 
 class HttpServer:
@@ -183,7 +182,8 @@ class HttpServer:
         self._timer = loop.call_later(TICK_S, self._tick)
 
     def _timed_out(self) -> list[HttpProtocol]:
-        limits, shortest = TIME_LIMITS_S, self.now - min(TIME_LIMITS_S.values())
+        limits = {State.STALLED: self.limits.output_timeout_s, **TIME_LIMITS_S}
+        shortest = self.now - min(limits.values())
         return [
             connection
             for connection in self.connections

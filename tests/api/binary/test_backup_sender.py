@@ -10,13 +10,14 @@ import pytest
 import fastkv
 from fastkv._core.codes import Opcode, Status
 from fastkv.api.binary import backup_sender
-from fastkv.api.binary.backup_sender import BACKUP_GONE, MAX_BACKUPS, SO_MAX_PACING_RATE
+from fastkv.api.binary.backup_sender import BACKUP_GONE, SO_MAX_PACING_RATE
 from fastkv.wire.backup import BackupRequest, decode_backup_offer, encode_backup_request
 from tests.api.binary.raw import RawClient
 from tests.framework.in_process import InProcessNode, running_node
 
 LARGE = bytes(12 << 20)
 """More than the sockets' buffers hold."""
+MAX_BACKUPS = 4
 BYTES_PER_S = 30_000_000_000
 PREPARE = encode_backup_request(BackupRequest(0, 0))
 
@@ -41,7 +42,8 @@ class Download(RawClient):
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessNode]:
-    settings = {"backup": {"max_bytes_per_s": BYTES_PER_S}, "limits": {"output_bytes": 2 * len(LARGE)}}
+    backup = {"max_bytes_per_s": BYTES_PER_S, "max_concurrent": MAX_BACKUPS}
+    settings = {"backup": backup, "limits": {"output_bytes": 2 * len(LARGE)}}
     with running_node(tmp_path_factory.mktemp("node"), **settings) as node, fastkv.connect(node.endpoint) as kv:
         kv.put("k", LARGE, timeout=60)
         yield node

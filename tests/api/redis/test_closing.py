@@ -75,9 +75,8 @@ def receive(client: socket.socket, nbytes: int) -> bytes:
 
 def test_a_client_that_never_reads_one_long_reply_is_disconnected(serve, monkeypatch, security):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.02)
-    monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 0.2)
 
-    served = serve(tls=security.server)
+    served = serve(limits={"output_timeout_s": 1}, tls=security.server)
     with security.connect(served.port) as client:
         client.sendall(mget(24))
         served.node.until(lambda: not served.server.connections)
@@ -85,9 +84,8 @@ def test_a_client_that_never_reads_one_long_reply_is_disconnected(serve, monkeyp
 
 def test_a_slow_reader_stays_connected(serve, monkeypatch, security):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 1000)     # the test runs the checks itself
-    monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 3000)
 
-    served = serve(limits={"output_bytes": MIB}, tls=security.server)
+    served = serve(limits={"output_bytes": MIB, "output_timeout_s": 3000}, tls=security.server)
     with security.connect(served.port) as client:
         (connection,) = served.server.connections
         client.sendall(mget(40) + mget(2))

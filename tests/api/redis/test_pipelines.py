@@ -122,9 +122,8 @@ def test_a_transaction_that_was_rejected_in_part_fails(share, monkeypatch, rejec
 @pytest.mark.parametrize("count", [500, 5000], ids=["within the pipeline limit", "over it"])
 def test_a_client_that_never_reads_is_disconnected(share, monkeypatch, count):
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.02)
-    monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 0.2)
 
-    served = share(limits=SMALL)
+    served = share(limits=SMALL | {"output_timeout_s": 1})
     client = served.connect()
     client.replies(pack(("SET", "k", bytes(500_000))))
     client.send(*["GET k"] * count)

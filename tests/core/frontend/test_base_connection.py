@@ -238,10 +238,9 @@ def test_a_client_that_stops_sending_is_disconnected() -> None:
 @pytest.mark.parametrize("closing", [False, True], ids=["over the limit", "closing"])
 def test_a_client_that_never_reads_is_disconnected(monkeypatch: pytest.MonkeyPatch, closing: bool) -> None:
     monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.02)
-    monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 0.2)
 
     async def scenario() -> None:
-        async with serving() as server:
+        async with serving(output_timeout_s=0.2) as server:
             client = await server.client()
             (connection,) = server.connections
             while connection.unread <= (0 if closing else OUTPUT_LIMIT * 16):

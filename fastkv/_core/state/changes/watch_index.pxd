@@ -9,6 +9,7 @@ from fastkv._core.state.changes.history cimport Event
 cdef class WatchGroup:
     cdef readonly bytes start
     cdef readonly object end            # None for the single key `start`; empty means unbounded
+    cdef bytes prefix                   # that all of its keys have
     cdef readonly bint with_prev
     cdef readonly int causes            # bit mask of 1 << Cause
     cdef readonly uint64_t notifications    # bit mask of 1 << KeyEvent; if not 0, it replaces `causes`
@@ -32,7 +33,6 @@ cdef class WatchIndex:
     cdef dict lengths                   # prefix length -> number of groups
     cdef bytes each_length              # the keys of `lengths`, packed as uint16_t
     cdef uint32_t slots[SLOTS]          # counting filter: watched keys and prefixes per digest % SLOTS
-    cdef list ranges                    # groups that watch neither a key nor a prefix
     cdef readonly Py_ssize_t count
     cdef Py_ssize_t left_bytes          # that the current `collect` may still encode
 

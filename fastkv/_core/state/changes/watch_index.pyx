@@ -1,11 +1,12 @@
 """Matches changes to watchers, at a cost that is nearly independent of the number of watchers.
 
-Each change is looked up by its key, and by its prefix once for each distinct length of watched prefix. Most changes
-match nothing, and a counting filter detects that without allocating an object. Watchers with the same filter share a
-`WatchGroup`, whose events are encoded once.
+Each change is looked up by its key, and by its prefix once for each distinct length of watched prefix. A range is
+filed under the prefix that all of its keys have. Most changes match nothing, and a counting filter detects that without
+allocating an object. Watchers with the same filter share a `WatchGroup`, whose events are encoded once.
 """
 
 from array import array
+from os.path import commonprefix
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
@@ -37,6 +38,7 @@ cdef class WatchGroup:
 
     def __init__(self, bytes start not None, end, *, bint with_prev=False, int causes=-1, uint64_t notifications=0):
         self.start, self.end, self.with_prev, self.causes = start, end, with_prev, causes
+        self.prefix = start if end is None or end == prefix_end(start) else commonprefix([start, end])
         self.notifications = notifications
         self.out = WriteBuffer()
         self.watches = None
@@ -97,42 +99,34 @@ cdef class WatchIndex:
     """All watch groups of a node."""
 
     def __cinit__(self):
-        self.keys, self.prefixes, self.lengths, self.ranges = {}, {}, {}, []
+        self.keys, self.prefixes, self.lengths = {}, {}, {}
         self.each_length = b""
         memset(self.slots, 0, sizeof(self.slots))
         self.count = 0
 
     cdef list group_list(self, WatchGroup group):
         """Return the list that a group belongs in."""
-        if group.end is None:
-            return self.keys.setdefault(group.start, [])
-        if group.end == prefix_end(group.start):
-            return self.prefixes.setdefault(group.start, [])
-        return self.ranges
+        return (self.keys if group.end is None else self.prefixes).setdefault(group.prefix, [])
 
     def add(self, WatchGroup group not None):
         """Add a group to the index."""
-        cdef list group_list = self.group_list(group)
-        group_list.append(group)
+        self.group_list(group).append(group)
         self.count += 1
-        if group_list is not self.ranges:
-            self.update_filter(group, 1)
+        self.update_filter(group, 1)
 
     def remove(self, WatchGroup group not None):
         """Remove a group from the index."""
         cdef list group_list = self.group_list(group)
         group_list.remove(group)
         self.count -= 1
-        if group_list is self.ranges:
-            return
         self.update_filter(group, -1)
         if not group_list:
-            del (self.keys if group.end is None else self.prefixes)[group.start]
+            del (self.keys if group.end is None else self.prefixes)[group.prefix]
 
     cdef int update_filter(self, WatchGroup group, int delta) except -1:
         """Update the filter for a group that is added (`delta` is 1) or removed (-1)."""
-        cdef Py_ssize_t length = len(group.start)
-        self.slots[digest_bytes(<const uint8_t*>PyBytes_AS_STRING(group.start), length, OF_KEY) % SLOTS] += delta
+        cdef Py_ssize_t length = len(group.prefix)
+        self.slots[digest_bytes(<const uint8_t*>PyBytes_AS_STRING(group.prefix), length, OF_KEY) % SLOTS] += delta
         if group.end is not None:
             self.lengths[length] = self.lengths.get(length, 0) + delta
             if not self.lengths[length]:
@@ -144,7 +138,7 @@ cdef class WatchIndex:
         """Return whether any group may match an event. There are no false negatives."""
         cdef const uint16_t* length = <const uint16_t*>PyBytes_AS_STRING(self.each_length)
         cdef const uint16_t* end = length + PyBytes_GET_SIZE(self.each_length) // sizeof(uint16_t)
-        if self.ranges or self.filter_contains(event.key, event.key_len):
+        if self.filter_contains(event.key, event.key_len):
             return True
         while length < end:
             if length[0] <= event.key_len and self.filter_contains(event.key, length[0]):
@@ -189,8 +183,6 @@ cdef class WatchIndex:
             for length in self.lengths:
                 if length <= event.key_len:
                     for group in self.prefixes.get(key[:length], ()):
-                        self.offer(group, &event, touched)
-            for group in self.ranges:
-                if group.matches(&event):
-                    self.offer(group, &event, touched)
+                        if group.matches(&event):
+                            self.offer(group, &event, touched)
         return touched
