@@ -21,6 +21,7 @@ from tests.framework.clients import binary_client, raw_client, redis_client
 from tests.framework.cluster import Cluster, eventually
 from tests.framework.security import change, secure_cluster
 from tests.shards.deployment import HIGH, LOW, Deployment
+from tests.storage.postgres.conftest import clean_server  # noqa: F401
 from tests.storage.postgres.nodes import kill, restore_from, storage
 
 pytestmark = [
@@ -239,13 +240,13 @@ def test_backups_exports_and_imports_have_the_corrected_time(tmp_path, clocks):
     with Cluster(tmp_path / "old", 1) as old:
         boot_and_correct(old, clocks)
         save(tmp_path / "backup", old.endpoints)
-        for form in "jsonl", "rdb":
-            done = run("export", "--format", form, str(tmp_path / f"dump.{form}"), "--endpoints", old.endpoints)
+        for form in "json", "rdb":
+            done = run("export", "--format", form, "", str(tmp_path / f"dump.{form}"), "--endpoints", old.endpoints)
             assert done.exit_code == 0, done.output
-        lines = [json.loads(line) for line in (tmp_path / "dump.jsonl").read_text().splitlines()]
+        lines = [json.loads(line) for line in (tmp_path / "dump.json").read_text().splitlines()]
         assert [line["ttl"] for line in lines if line.get("key") in ("pending", "leased")] == [whole_ttl_s()] * 2
         with redis_client(old.leader()) as client:
-            for form in "jsonl", "rdb":
+            for form in "json", "rdb":
                 client.flushall()
                 done = run("import", str(tmp_path / f"dump.{form}"), "--endpoints", old.endpoints)
                 assert done.exit_code == 0, done.output
@@ -286,7 +287,7 @@ def test_the_mirror_shows_the_corrected_time_and_can_be_restored(tmp_path, clock
         expiring = 2
         eventually(lambda: shows(0), within_s=120, what="the corrected time")
         kill(server, node)
-    with Cluster(tmp_path / "new", 1, extra=storage(server, schema="restored")) as new:
+    with Cluster(tmp_path / "new", 1, extra=storage(server)) as new:
         status, result = restore_from("node_1", new, "node-1")
         assert status == 0, result
         check_ttls(new.start())
@@ -307,5 +308,5 @@ def test_a_split_keeps_the_correction_and_shards_with_different_ones_agree(tmp_p
         deployment.split(corrected, standby)
         deployment.wait_until_serving(corrected, plain, standby)
         for cluster in corrected, plain, standby:
-            items = cluster.leader().request("GET", "/kv")[1]["items"]
+            items = cluster.leader().request("GET", "/kv?all_shards=true")[1]["items"]
             assert [item["ttl"] for item in items] == [whole_ttl_s()] * 3

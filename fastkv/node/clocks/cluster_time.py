@@ -118,6 +118,7 @@ class ClusterTime:
         """No entry after this index sets a deadline. None if not determined since the last time entry."""
         self._caught_up_ns = self._unique_us = 0
         self._grace_from_ms = self._grace_until_ms = self._worked_at_ms = 0
+        """On the monotonic clock, because an estimate of cluster time can be years ahead."""
         self.before_expiry: Callable[[], None] = lambda: None
         """Called before each time entry. It may still `extend_grace`."""
         self._outages = Outages()
@@ -412,11 +413,12 @@ class ClusterTime:
         self.before_expiry()
         is_pinned, outage_ms = self._machine.is_pinned, self._outage_ms(now_ms)
         limit, grace_ms = max_keys or MAX_EXPIRED_PER_ENTRY, 0
+        grace_left_ms = self._grace_until_ms - self._clock() // _MS
         if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
             mark("keep-alive overtook a long request")
             limit, grace_ms = 0, 1
-        elif now_ms < self._grace_until_ms and self.version >= LIMITS_MIN_VERSION:
-            grace_ms = self._grace_until_ms - now_ms
+        elif grace_left_ms > 0 and self.version >= LIMITS_MIN_VERSION:
+            grace_ms = grace_left_ms
         else:
             self._grace_from_ms = 0
         nbytes = 24 if outage_ms else 16 if grace_ms else 12 if max_keys else 8     # older versions lack later fields
@@ -428,7 +430,7 @@ class ClusterTime:
 
     def extend_grace(self, lasted_ms: int) -> None:
         """Let no lease expire for a while, because keep-alives have waited for work that has lasted this long."""
-        now_ms = self.now_ms
+        now_ms = self._clock() // _MS
         if not self._grace_from_ms or now_ms - self._worked_at_ms > MAX_GRACE_PERIOD_MS:
             self._grace_from_ms = now_ms
         self._worked_at_ms = now_ms

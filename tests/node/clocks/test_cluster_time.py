@@ -547,3 +547,15 @@ def test_no_key_expires_early_and_the_time_never_runs_backwards(seed: int) -> No
         for key in [key for key in deadlines if leader.machine.table.get(key) is None]:
             assert group.now_ms >= deadlines.pop(key) - 2 * ROUNDED_MS
     assert leader.machine.revision > 20
+
+
+@pytest.mark.parametrize("ahead_ms", [9 * HOUR_MS, 10_000 * HOUR_MS])
+def test_long_work_during_a_wrong_estimate_does_not_keep_leases_alive(ahead_ms: int) -> None:
+    group = Group()
+    first = group.peers[0]
+    first.ahead_ms, first.time.version = ahead_ms, 11
+    first.time.extend_grace(500)
+    group.begin()
+    group.now_ms += 501
+    first.time.propose_time()
+    assert len(group.segments[-1].batch.entries()[0].body) == 8, "the entry has no grace period"
