@@ -143,7 +143,6 @@ class Node:
             machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
             progress_ticks=parameters.watch_progress_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
         )  # fmt: skip
-        self._staleness = StalenessTracker(raft, self.ingress, clock, parameters.tick_ms)
 
         # Peers: their status, membership, addresses and protocol versions.
         self._hash_checker = HashChecker(parameters.node_id, timeout_ticks=parameters.status_expiry_ticks)
@@ -151,6 +150,7 @@ class Node:
         self.time = ClusterTime(
             raft, machine, self._gossip, clock, wall_ms, lag_record or MemoryLagRecord(), drift=parameters.clock_drift
         )
+        self._staleness = StalenessTracker(raft, self.ingress, self.time, clock, parameters.tick_ms)
         self._long_work = LongWork(raft, machine, self.ingress, self._gossip, self.time, clock)
         self._reads = ReadPath(parameters, raft, machine, self.ingress, clock, self.time)
         self.guard = guard = AuthGuard(raft, machine)
@@ -254,7 +254,7 @@ class Node:
         raft = self.raft
         self._staleness.read_clock()
         if self.machine.table.leases.pausable_count:
-            self.time.note_availability(self._staleness.age_ms())
+            self.time.note_availability(self._staleness.silence_ms())
         if not self._installer.restarting:
             for _ in range(passed):
                 raft.tick()

@@ -92,8 +92,8 @@ class ReadinessTracker:
         if reached < self._round_index:
             return
         began_ms = self._now_ms if reached >= committed else self._round_ms
-        # After a pause, the leader's latest message may be old.
-        if self._is_recent(self._current_ms) or self._now_ms - began_ms + self._staleness.age_ms() <= self._short_ms:
+        lag_ms = max(self._now_ms - began_ms, self._staleness.age_ms())     # the leader's latest message may be old
+        if self._is_recent(self._current_ms) or lag_ms <= self._short_ms:
             self._current_ms = began_ms
         self._round_index, self._round_ms = committed, self._now_ms
 

@@ -212,7 +212,7 @@ def test_the_age_of_a_leader_that_slept_is_that_of_its_last_quorum_contact() -> 
     bench.clock_ns += 3_600_000_000_000
     assert age_ms(bench) == 3_600_000
     bench.node.pump()
-    assert age_ms(bench) == 3_600_070
+    assert age_ms(bench) == 3_600_000
 
 
 def test_no_checkpoint_includes_entries_that_the_local_log_may_lose(three: Bench) -> None:

@@ -49,6 +49,8 @@ class StaleRead(NamedTuple):
     key: str
     value: str | None
     revision: int
+    called: int
+    age_ms: int
 
 
 def extended_name(number: int) -> str:
@@ -245,12 +247,13 @@ class Client:
     def _read_stale(self, operation: _Open, status: int, payload: bytes) -> None:
         if status == Status.OUTCOME_UNKNOWN:
             return
-        applied_index, _, _ = STALE_PREFIX.unpack_from(payload)
+        applied_index, age_ms, _ = STALE_PREFIX.unpack_from(payload)
         value, revision = None, 0
         if status == Status.OK:
             revision = RECORD.unpack_from(payload, STALE_PREFIX.size)[0]
             value = payload[STALE_PREFIX.size + RECORD.size :].decode()
-        self._seen.add_stale(StaleRead(operation.endpoint.node_id, applied_index, operation.key, value, revision))
+        node_id = operation.endpoint.node_id
+        self._seen.add_stale(StaleRead(node_id, applied_index, operation.key, value, revision, operation.called, age_ms))
 
     def _record(self, operation: _Open, status: int, revision: int, payload: bytes) -> None:
         f, key = operation.f, operation.key

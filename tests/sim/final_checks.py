@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from fastkv.chaos.linearizability import Verdict, check
 from fastkv.raft import LEADER
 from tests.reference.state_machine import State
-from tests.sim.clients import locate
+from tests.sim.clients import StaleRead, locate
 from tests.sim.connection import Connection
 from tests.sim.events import MS
 from tests.sim.oracle import Violation
@@ -69,7 +69,7 @@ def check_sentinels(world: World) -> None:
 
 
 def check_stale_reads(world: World) -> None:
-    """Check that each stale read matches the state at the applied index that it reported."""
+    """Check that each stale read matches the state at the applied index that it reported, and its age."""
     reads = sorted(world.seen.stale, key=lambda read: read.applied_index)
     model, applied = State(), 0
     for read in reads:
@@ -82,6 +82,17 @@ def check_stale_reads(world: World) -> None:
         wanted = (None, 0) if record is None else (record.value.decode(), record.mod_revision)
         if (read.value, read.revision) != wanted:
             raise Violation(f"{read} is of another state than it says: that one has {wanted}")
+        if record is not None:
+            _check_age(world, read)
+
+
+def _check_age(world: World, read: StaleRead) -> None:
+    """Check that a stale read is at least as old as each newer revision of its key that a client had seen."""
+    current_us = read.called - (read.age_ms + 1) * 1000 / world.plan.clock_rates[0]
+    for operation in world.seen.history:
+        is_newer = operation.key == read.key and operation.revision > read.revision
+        if is_newer and operation.returned < current_us and (operation.f == "get" or operation.outcome is True):
+            raise Violation(f"{read} understates its age: it misses {operation}")
 
 
 def check_history(world: World) -> None:

@@ -102,7 +102,7 @@ class ClusterTime:
         self._wall_ms = wall_ms
         self._lag_record = lag_record
         self._drift = drift
-        self._peer_clocks = PeerClocks(raft.node_id, clock, wall_ms, drift)
+        self.peer_clocks = PeerClocks(raft.node_id, clock, wall_ms, drift)
         self._reports: dict[str, _Report] = {}
         self._from_ns = self._at_ns = 0
         self._term = 0
@@ -186,12 +186,12 @@ class ClusterTime:
 
     def read_clocks(self) -> ClockReading:
         """Read the clocks for a status. Call this after `time_and_term`, or a pause in between counts twice."""
-        return self._peer_clocks.read(self._raft.peers)
+        return self.peer_clocks.read(self._raft.peers)
 
     def handle_status(self, node_id: str, time_and_term: tuple[int, int], clocks: ClockReading | None = None) -> None:
         """Update the time from a peer's status, unless the status has the time of an earlier term."""
         time_ms, term = time_and_term
-        age = self._peer_clocks.measure(node_id, clocks)
+        age = self.peer_clocks.measure(node_id, clocks)
         wall_ms = time_ms if clocks is None else clocks.wall_ms
         # A peer that still uses an outdated leader's time must not push the estimate ahead.
         guess_ms = min(time_ms, self.now_ms) if 0 < term < self._written_term else time_ms

@@ -59,5 +59,11 @@ class PeerClocks:
         self._bounds[node_id] = _Bound(reading.run, reading.steady_ns + least_ns, now_ns)
         return Age(least_ns, most_ns)
 
-    def _advance(self, bound: _Bound, now_ns: int) -> int:
-        return bound.peer_ns + int((now_ns - bound.own_ns) * self._slowest)
+    def convert(self, node_id: str, own_ns: int) -> int:
+        """Return a lower bound on a peer's clock at a time of this node's clock, or 0 if none is known."""
+        bound = self._bounds.get(node_id)
+        return 0 if bound is None else self._advance(bound, own_ns)
+
+    def _advance(self, bound: _Bound, own_ns: int) -> int:
+        passed_ns = own_ns - bound.own_ns
+        return bound.peer_ns + int(passed_ns * self._slowest if passed_ns >= 0 else passed_ns / self._slowest)

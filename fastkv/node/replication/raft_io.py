@@ -35,7 +35,9 @@ class RaftReceiver:
                 message.reject = True
         if message.segments and not self._log.has_space(sum(segment.nbytes for segment in message.segments)):
             return      # the leader resends unacknowledged entries; its heartbeats still count as contact
-        if message.kind in (APPEND, HEARTBEAT) and message.term >= self._raft.term:
+        if message.kind == HEARTBEAT and message.term >= self._raft.term:
+            self._staleness.on_heartbeat(message)
+        elif message.kind == APPEND and message.term >= self._raft.term:
             self._staleness.on_leader_message()
         if not self._installer.restarting:
             self._raft.step(message)
@@ -52,6 +54,8 @@ class RaftSender:
     def send(self, messages: list[Message]) -> None:
         """Queue messages for the next flush."""
         for message in messages:
+            if message.kind == HEARTBEAT:
+                self._staleness.stamp(message)
             self._send(message.to, encode_message(message))
 
     def send_early(self) -> None:
