@@ -327,6 +327,9 @@ class PeerLinks:
         self._dirty: list[PeerLink] = []
         self._ending: set[asyncio.Task[None]] = set()
         self._started = False
+        self._started_at = 0.0
+        self._untried: set[str] = set()
+        """The peers whose first attempt to link since `start` has not ended."""
         self._ping_timer: asyncio.TimerHandle | None = None
         # Used only to spread reconnection attempts. No Raft decision depends on it.
         self._jitter = random.Random()
@@ -334,6 +337,8 @@ class PeerLinks:
     def start(self) -> None:
         """Start dialling every peer."""
         self._started = True
+        self._started_at = time.monotonic()
+        self._untried = set(self._peers)
         for name, peer in self._peers.items():
             self._start_peer(name, peer)
         self._ping()
@@ -379,16 +384,22 @@ class PeerLinks:
             self._dirty.append(link)
         return True
 
-    def offer(self, frame: bytes) -> None:
-        """Queue a best-effort frame for every peer. Congested peers do not receive it."""
+    def offer(self, frame: bytes) -> list[str]:
+        """Queue a best-effort frame for every peer. Return those that do not get it: the congested and unlinked."""
         limit_bytes = self._output_limit_bytes // 2     # a larger frame could make `flush` or the peer drop the link
-        for peer in self._peers.values():
+        skipped = []
+        for name, peer in self._peers.items():
             link = peer.link
-            if link is not None and link.ready and link.has_capacity(len(frame), limit_bytes) and link.queue(frame):
+            if link is None or not link.ready or not link.has_capacity(len(frame), limit_bytes):
+                skipped.append(name)
+            elif link.queue(frame):
                 self._dirty.append(link)
+        return skipped
 
     def is_draining(self) -> bool:
-        """Return whether to wait before the next `offer`, so that a burst is not dropped."""
+        """Return whether to wait before the next `offer`, for a burst to drain or for the first attempts to link."""
+        if self._untried and time.monotonic() - self._started_at < BACKPRESSURE_S:
+            return True
         return sum(peer.link.is_draining() for peer in self._peers.values() if peer.link is not None) > 0
 
     def flush(self) -> None:
@@ -487,6 +498,7 @@ class PeerLinks:
         last_logged = ""
         while True:
             link = await self._dial(name, peer)
+            self._untried.discard(name)
             if link is not None:
                 peer.link = link
                 if await link.answered:

@@ -428,7 +428,7 @@ class Runtime:
         if not self.node.peer_linked(peer, disk):
             return False
         self._loop.call_soon(self._bootstrap_if_linked)     # the link is ready only after this returns
-        self._loop.call_soon(self.service.peers.on_link_changed, peer)
+        self._loop.call_soon(self.service.link_changed, peer)
         return True
 
     def _on_refused(self, peer: str, status: int, text: str) -> None:
@@ -439,7 +439,7 @@ class Runtime:
 
     def _on_lost(self, peer: str) -> None:
         self.node.peer_lost(peer)
-        self.service.peers.on_link_changed(peer)
+        self.service.link_changed(peer)
         self.redis.failover.check_soon()
 
     def _on_probe(self, late_s: float) -> None:

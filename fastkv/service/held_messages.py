@@ -40,10 +40,17 @@ class HeldMessages:
     """Delivers messages in order. Each that is held waits for a call of `confirm` that began after it arrived.
 
     With `checks_permissions`, all messages are held, and dropped if there are too many or `confirm` fails. Otherwise
-    only the order is at stake, so they are delivered instead.
+    only the order is at stake, so they are delivered instead. `on_dropped` is called for each loss.
     """
 
-    def __init__(self, confirm: Callable[[Deliver], None], *, checks_permissions: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        confirm: Callable[[Deliver], None],
+        *,
+        checks_permissions: Callable[[], bool],
+        on_dropped: Callable[[], object] = lambda: None,
+    ) -> None:
+        self._on_dropped = on_dropped
         self._confirm = confirm
         self._checks_permissions = checks_permissions
         self._held: list[_Held] = []
@@ -58,7 +65,7 @@ class HeldMessages:
         """Deliver or hold a message from a peer. `is_early` means that it follows an entry that is not applied yet."""
         if self._is_full():
             if self._checks_permissions():
-                self._warn("too many are waiting")
+                self._report_loss("too many are waiting")
                 return
             self._release(len(self._held))
         if not (self._checks_permissions() or is_early or self._held):
@@ -105,9 +112,9 @@ class HeldMessages:
             self._dropping = False
             self._release(covered)
         elif status not in (Status.NO_LEADER, Status.TIMEOUT):      # these two are retried
-            self._release(covered, drops_messages=True)
             if status != Status.SHUTTING_DOWN:
-                self._warn(Status(status).name)
+                self._report_loss(Status(status).name)
+            self._release(covered, drops_messages=True)
         self._start_round()
 
     def _release(self, count: int, *, drops_messages: bool = False) -> None:
@@ -121,7 +128,8 @@ class HeldMessages:
             if item.kind is _Kind.IN_LINE or not drops_messages:
                 item.deliver()
 
-    def _warn(self, reason: str) -> None:
+    def _report_loss(self, reason: str) -> None:
+        self._on_dropped()
         if not self._dropping:
             self._dropping = True
             log.warning("dropping pub/sub messages because this node cannot confirm its permissions: %s", reason)

@@ -32,6 +32,7 @@ from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.logins import Logins
 from fastkv.service.maintenance import Defragment, Maintenance
+from fastkv.service.message_gaps import MessageGaps
 from fastkv.service.peer_requests import Links, PeerRequests
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
@@ -87,11 +88,14 @@ class NodeService:
         """Called when a client publishes on another node."""
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
+        self.peers = PeerRequests(links, node.ingress.request_wake)
+        self.gaps = MessageGaps(config.node_id, lambda: node.addresses, links, self.peers, node.ingress.request_wake)
+        node.commands.on_entries_skipped = lambda: self.gaps.on_gap("a snapshot has skipped scripts' messages", 0)
         self.held_messages = HeldMessages(
             lambda deliver: (encoded.confirm_permissions if self.auth_enabled else encoded.confirm)(deliver),
             checks_permissions=lambda: self.auth_enabled,
+            on_dropped=lambda: self.gaps.on_gap("this node has dropped messages", 0),
         )
-        self.peers = PeerRequests(links, node.ingress.request_wake)
         limits, stats = config.limits, node.outbox.stats
         self.users = RateLimiterRegistry(
             stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight
@@ -105,6 +109,7 @@ class NodeService:
         self.diagnostics = reports.Diagnostics(config, node, self.peers)
         self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
         self.shards = ShardService(config, node, encoded, self.commands, self.peers.spawn, connect, self._on_relayed)
+        self.shards.on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
         self.backup_reports = BackupReports(directory)
         node.admin_handlers["backup_claim"] = self.backup_reports.claim
         self.cross_shard = CrossShardService(config.limits, self.kv, self.shards, forwarder)
@@ -163,24 +168,36 @@ class NodeService:
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def publish(self, channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> None:
-        """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested.
+        """Send a pub/sub message to all other nodes. If a link is down or congested, `gaps` reports the loss.
 
         A node delivers it once it has applied the entry at `after_index`. Before protocol version 9, a node would treat
         a `sharded` message as an ordinary one, so the caller must check the cluster's version.
         """
         if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
-            self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
+            skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
             self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
+        else:
+            skipped = list(self._node.addresses)
+        if sharded or channel not in self.internal_channels:
+            self.gaps.note_published(skipped)
+
+    def link_changed(self, peer: str) -> None:
+        """Handle a link to a peer that has come up or gone down."""
+        self.gaps.report(peer)
+        self.peers.on_link_changed(peer)
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages. A publisher that waits avoids losing the next."""
         return self._links.is_draining() or (bool(self.shards.topology.remotes) and self.shards.topology.is_congested)
 
-    def receive_published(self, channel: bytes, message: bytes, after_index: int, *, sharded: bool = False) -> None:
+    def receive_published(
+        self, channel: bytes, message: bytes, after_index: int, *, sharded: bool = False, sender: str = ""
+    ) -> None:
         """Pass a peer's message to `on_published`, once this node has the current permissions and that entry."""
         if not sharded and channel in self.internal_channels:
             self.internal_channels[channel](message)
             return
+        self.gaps.received[sender] += 1
         deliver = partial(self.on_published, channel, message, sharded)
         self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
 

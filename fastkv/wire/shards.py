@@ -36,6 +36,8 @@ class Ask(IntEnum):
     NODE = 6
     HTTP = 7
     """See `wire.http`."""
+    MISSED = 8
+    """Messages for this shard were lost. A `u64` follows: how many nanoseconds ago the last one was."""
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
-from tests.framework.clients import messages, redis_client, subscribed
+from tests.framework.clients import messages, redis_client, subscribed, wait_until_closed
 from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.framework.security import add_user, change, running_secure_cluster
 
@@ -230,7 +230,7 @@ def test_users_see_and_kill_only_their_own_on_other_nodes(secure: Cluster) -> No
 def test_a_paused_node_is_skipped_and_then_catches_up(cluster: Cluster) -> None:
     leader, (follower, slow) = cluster.leader(), cluster.followers()
     with ExitStack() as stack:
-        stack.enter_context(subscribed(client(slow, "slow"), "pause"))
+        left_out = stack.enter_context(subscribed(client(slow, "slow"), "pause"))
         observer = stack.enter_context(client(follower, "observer"))
         with paused(slow):
             for _ in range(3):
@@ -238,6 +238,8 @@ def test_a_paused_node_is_skipped_and_then_catches_up(cluster: Cluster) -> None:
             eventually(lambda: observer.publish("pause", 0) == 3, within_s=60, what="the paused node to be skipped")
             assert [numsub(follower, "pause"), names(observer)] == [3, ["observer"]]
             assert observer.eval("return 1", 0) == 1
+        wait_until_closed(left_out)
+        stack.enter_context(subscribed(client(slow), "pause"))
         assert numsub(slow, "pause") == 4
         eventually(lambda: observer.publish("pause", 0) == 4, within_s=60, what="the resumed node to count")
 

@@ -113,6 +113,18 @@ def messages(subscriber: Any, count: int) -> list[bytes]:
     return [subscriber.get_message(timeout=TIMEOUT_S)["data"] for _ in range(count)]
 
 
+def wait_until_closed(subscriber: Any) -> list[bytes]:
+    """Return the messages that a subscriber gets before the node closes its connection."""
+    found = []
+    try:
+        while True:
+            message = subscriber.get_message(timeout=TIMEOUT_S)
+            assert message is not None, "the connection is still open"
+            found.append(message["data"])
+    except redis.ConnectionError:
+        return found
+
+
 def cli_environment(node: Node, user: User = None) -> dict[str, str]:
     """Return the environment in which a `fastkv` command connects to this node."""
     login = login_of(node, user)

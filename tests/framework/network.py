@@ -60,6 +60,16 @@ class Network(Links):
         self.set_between([node], others, rule)
         self.set_between(others, [node], rule)
 
+    def lose_in_flight(self, one: Node, other: Node) -> None:
+        """Discard all further data on the connections between two nodes, until `break_lossy`."""
+        self._loop.call_soon_threadsafe(self.make_half_open, one.node_id, other.node_id)
+        self._wait(asyncio.sleep(0))
+
+    def break_lossy(self) -> None:
+        """Close the connections that `lose_in_flight` has affected."""
+        self._loop.call_soon_threadsafe(self.close_half_open)
+        self._wait(asyncio.sleep(0))
+
     @contextmanager
     def cut_off(self, node: Node, others: list[Node]) -> Iterator[None]:
         """Block traffic between a node and others. Data sent meanwhile arrives afterwards."""

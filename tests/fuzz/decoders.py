@@ -67,7 +67,7 @@ from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta, enco
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.portable_backup import read_content, read_exactly
 from fastkv.storage.wal import format as wal
-from fastkv.wire import backup, client, counter, http, peer, peer_requests, shards, transactions, watches
+from fastkv.wire import backup, client, counter, http, message_gaps, peer, peer_requests, shards, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
 from fastkv.wire.peer_requests import SubscriberCount
 from tests.fuzz import connections, redis_decoders
@@ -404,6 +404,10 @@ PEER_MESSAGES = {
     "forward": Decoder(peer.decode_forward, [body_of(peer.encode_forward(1, batch_of(commands())))]),
     "results": Decoder(count_results, [bytes(32), struct.pack("<HBBIQ", 0, 0, 0, 3, 9) + b"abc"]),
     "publish": Decoder(peer.decode_publish, [body_of(peer.encode_publish(b"news", b"hello"))]),
+    "gap report": Decoder(
+        message_gaps.decode_gap_report,
+        [body_of(message_gaps.encode_gap_report(message_gaps.GapReport(9, 8, 7, 3, "node-1", "node-2")))],
+    ),
     "clients": Decoder(
         functools.partial(peer_requests.decode_request, 1),
         [body_of(peer_requests.encode_request(1, peer_requests.UpdateCounts(True, [SubscriberCount(b"n*", 2, True)])))],

@@ -360,9 +360,11 @@ def test_publishers_wait_for_a_backlog_but_not_for_a_stuck_peer(monkeypatch, cap
         peer, events = Peer(), Events()
         links = events.links(await peer.start())
         links.start()
-        assert await events.next() == "b linked"
         monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 3600)
-        assert not links.is_draining()
+        assert links.is_draining(), "the first attempt to link is in progress"
+        assert await events.next() == "b linked"
+        while links.is_draining():  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
         links.offer(encode_publish(b"news", bytes(OFFERED_BYTES // 2)))
         assert links.is_draining()
         monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 0)

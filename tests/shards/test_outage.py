@@ -9,8 +9,8 @@ import redis
 
 from fastkv.chaos.ports import HOST
 from tests.api.redis.client import Client
-from tests.framework.clients import ADMIN, TIMEOUT_S
-from tests.framework.cluster import eventually
+from tests.framework.clients import ADMIN, TIMEOUT_S, messages, redis_client, subscribed, wait_until_closed
+from tests.framework.cluster import eventually, paused
 from tests.redis.clients.guide import CLUSTER, ROWS, RUNS_CLIENT
 from tests.redis.clients.writers import Writer
 from tests.shards.deployment import LOW, Deployment, cluster_port, states
@@ -82,3 +82,17 @@ def test_a_shard_that_refuses_the_login_is_not_flagged(tmp_path):
             node.start()
             eventually(lambda: not suspected_slots(), every_s=0.1)
         assert states(*a)["b"] == "unreachable"
+
+
+def test_all_nodes_of_a_shard_disconnect_their_subscribers_after_missing_a_message(deployment) -> None:
+    a, b = deployment.start(a=1, b=3)
+    with ExitStack() as stack:
+        publisher = stack.enter_context(redis_client(*a))
+        subscribers = [stack.enter_context(subscribed(redis_client(node), "news")) for node in b]
+        publisher.publish("news", "first")
+        assert [messages(each, 1) for each in subscribers] == [[b"first"]] * 3
+        with paused(*b):
+            eventually(lambda: "shard b is unreachable" in a.leader().problems(), what="the shard to be given up")
+            publisher.publish("news", "lost")
+        assert [wait_until_closed(each) for each in subscribers] == [[]] * 3
+        assert all("could not pass on a message" in node.log_text() for node in b)

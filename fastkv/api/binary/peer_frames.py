@@ -9,6 +9,7 @@ from typing import Final, Protocol
 from fastkv._core.codes import Opcode
 from fastkv.node import Node
 from fastkv.service.node_service import NodeService
+from fastkv.wire.message_gaps import GAP_REPORT
 from fastkv.wire.peer import decode_publish
 
 log = logging.getLogger(__name__)
@@ -57,8 +58,11 @@ class PeerFrames:
         try:
             if self._tracing is not None:
                 self._tracing.on_peer_frame(node_id, opcode, request_id, body)
-            if opcode == _PUBLISH:
-                self._service.receive_published(*decode_publish(body), after_index=request_id, sharded=code == 1)
+            if opcode == _PUBLISH and code == GAP_REPORT:
+                self._service.gaps.receive_report(node_id, body)
+            elif opcode == _PUBLISH:
+                channel, message = decode_publish(body)
+                self._service.receive_published(channel, message, request_id, sharded=code == 1, sender=node_id)
             elif opcode == _PEER_REQUEST:
                 self._service.peers.receive_request(node_id, code, request_id, body)
             elif opcode == _PEER_REPLY:

@@ -67,6 +67,8 @@ class ClientRegistry:
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
         service.commands.scripts.budget_bytes = budget.share(16)
         self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32, MAX_PEER_CHANNELS_BYTES))
+        self.counts.on_counted = service.gaps.note_left_out
+        service.gaps.on_gap = self.channels.close_listeners
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())
         self.is_redirecting = False

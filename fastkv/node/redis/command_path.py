@@ -75,6 +75,8 @@ class CommandPath:
         """Receives the channel and the message of each PUBLISH by a script, and whether it was SPUBLISH."""
         self.relay: Callable[[bytes, bytes], object] = lambda channel, message: None
         """Receives each PUBLISH by a script that this node has executed, for the other shards."""
+        self.on_entries_skipped: Callable[[], object] = lambda: None
+        """Called when a snapshot has replaced entries, whose messages are then never delivered."""
         self.has_subscribers: Callable[[], bool] = lambda: False
         self._feed: ChangeFeed | None = None
         self._effects = machine.table.effects
@@ -536,6 +538,7 @@ class CommandPath:
 
     def installed(self) -> None:
         """Handle a snapshot, which may have replaced entries with replies. Only the leader can still send these."""
+        self.on_entries_skipped()
         if self._feed is not None:
             self._feed.restart()
         for pending in self._attempts():

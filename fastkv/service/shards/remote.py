@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
+from fastkv._core.codes import Status
 from fastkv.errors import FastKVError, Unavailable, WrongCluster
 from fastkv.wire.shards import RESTORED, Ask, Description
 
@@ -51,6 +52,10 @@ class RemoteShard:
         """Whether the shard has answered a poll, or has had the chance."""
         self._is_due = asyncio.Event()
         self._is_unavailable = False
+        self._missed_ns = 0
+        """When a message for the shard was last lost."""
+        self._reported_ns = 0
+        """The same, as far as the shard knows."""
 
     @property
     def problem(self) -> str:
@@ -90,6 +95,8 @@ class RemoteShard:
                 self._failure = str(error)
                 self._is_unavailable = isinstance(error, Unavailable)
                 self.link.close()
+            if self.is_responding and self._missed_ns != self._reported_ns:
+                self._has_messages.set()
             if self.is_responding or not was_responding:       # a first failure may concern only one node
                 self.is_polled = True
                 timer = asyncio.get_running_loop().call_later(POLL_S, self.poll_now)
@@ -117,9 +124,27 @@ class RemoteShard:
         self.queued_bytes += len(encoded) + MESSAGE_OVERHEAD_BYTES
         self._has_messages.set()
 
+    def note_missed(self) -> None:
+        """Record that a message may not reach the shard, which must then disconnect its subscribers."""
+        self._missed_ns = time.monotonic_ns()
+
+    async def _report_gap(self) -> None:
+        missed_ns = self._missed_ns
+        try:
+            await self.link.request(Ask.MISSED, (time.monotonic_ns() - missed_ns).to_bytes(8, "little"))
+        except FastKVError as error:
+            if error.code != Status.INVALID_REQUEST.name:       # that is the reply of release 0.5
+                return      # the next batch or poll tries again
+        self._reported_ns = missed_ns
+
     async def _relay(self, on_lost: Callable[[int], object]) -> None:
         messages = self._messages
         while await self._has_messages.wait():
+            if self._missed_ns != self._reported_ns:
+                await self._report_gap()
+            if not messages:
+                self._has_messages.clear()
+                continue
             batch = [messages.popleft()]
             nbytes = len(batch[0]) + MESSAGE_OVERHEAD_BYTES
             while messages and nbytes + len(messages[0]) <= BATCH_BYTES:
@@ -129,6 +154,7 @@ class RemoteShard:
                 await self.link.request(Ask.PUBLISH, b"".join(batch))
             except FastKVError:
                 on_lost(len(batch))
+                self.note_missed()
             self.queued_bytes -= nbytes
             if not messages:
                 self._has_messages.clear()

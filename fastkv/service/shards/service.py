@@ -57,6 +57,8 @@ class ShardService:
     ) -> None:  # fmt: skip
         self._config, self._node, self._encoded = config, node, encoded
         self._spawn, self._on_relayed = spawn, on_relayed
+        self.on_missed: Callable[[int], None] = lambda age_ns: None
+        """Called when another shard reports that it has lost messages for this one."""
         self.local = local = LocalShard(config.cluster.name, node, self._node.machine.table)
         queue_bytes = MemoryBudget.of(config.limits.memory_bytes).share(128)
         self.topology = topology = Topology(local, connect, spawn, queue_bytes)
@@ -279,6 +281,9 @@ class ShardService:
             return Status.OK, entries.encode()
         if not self._is_shard(caller):
             return Status.PERMISSION_DENIED, b"permission denied: only the user in shards.user may relay messages"
+        if ask == Ask.MISSED:
+            self.on_missed(int.from_bytes(body[:8], "little"))
+            return Status.OK, b""
         for channel, message in decode_messages(body):
             self._on_relayed(channel, message)
         return Status.OK, b""

@@ -132,6 +132,7 @@ class Topology:
                 remote.publish(encoded)
             else:
                 self._count_lost(1)
+                remote.note_missed()
 
     @property
     def is_congested(self) -> bool:

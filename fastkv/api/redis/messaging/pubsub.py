@@ -28,6 +28,7 @@ from fastkv.api.redis.limits import MAX_SUBSCRIPTIONS, ReplyBudget
 from fastkv.api.redis.messaging import tracker
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
+from fastkv.api.redis.messaging.subscriber_counts import PeerCounts
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.session import Session
@@ -177,6 +178,9 @@ async def _subscribe(session: Session, names: Sequence[bytes], kind: Subscriptio
             if name not in subscribed:
                 subscription = prepared.pop(name, None)
                 session.subscriber.subscribe(name, kind, subscription.activate() if subscription else None)
+                # Notifications, invalidations and a sentinel's events arise on this node.
+                if not (subscription or name == tracker.CHANNEL or _is_for_events(session, name, kind)):
+                    session.clients.channels.add_listener(session.subscriber)
             yield _confirmation(session, b"subscribe", name, kind)
 
     try:
@@ -249,9 +253,14 @@ async def _list_channels(session: Session, arguments: Sequence[bytes], kind: Sub
     return await matching(arguments[0], names) if arguments else names
 
 
+async def _fetch_counts(session: Session) -> list[PeerCounts]:
+    await _wait_for_links(session)      # a node that has just started would leave all others out
+    return await session.clients.counts.fetch()
+
+
 async def _visible(session: Session, kind: SubscriptionKind) -> list[bytes]:
     """Return the distinct names on all reachable nodes that have a subscriber, and that the user may subscribe to."""
-    remote = [peer.by_kind[kind] for peer in await session.clients.counts.fetch()]
+    remote = [peer.by_kind[kind] for peer in await _fetch_counts(session)]
     found: dict[bytes, None] = {}
     for name in list(chain(session.clients.channels.names(kind), *remote)):
         await pause()
@@ -271,7 +280,7 @@ async def shard_numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _count_subscribers(session: Session, arguments: Sequence[bytes], kind: SubscriptionKind) -> Reply:
-    remote = [peer.by_kind[kind] for peer in await session.clients.counts.fetch()]
+    remote = [peer.by_kind[kind] for peer in await _fetch_counts(session)]
 
     def subscriber_count(name: bytes) -> int:
         if not may_subscribe(session.caller.grants, name, kind, session.service.config.limits.databases):

@@ -1,16 +1,19 @@
 """The pub/sub subscriptions of this node.
 
 A message goes to local subscribers and, over the peer links, to those on all other nodes. As in Redis, messages are not
-stored: a client that is not subscribed at the time, or whose node is unreachable, never receives them.
+stored: a client that is not subscribed at the time, or whose node is unreachable, never receives them. The latter
+learns of the gap as it would from Redis: its connection is closed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from fastkv._core.clock import boot_time_ns
 from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.glob import match_within
@@ -19,6 +22,8 @@ from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.slices import SMALL_STEPS, run_in_slices
 from fastkv.wire.peer_requests import SubscriptionKind
+
+log = logging.getLogger(__name__)
 
 CHANNEL, PATTERN, SHARD_CHANNEL = SubscriptionKind.CHANNEL, SubscriptionKind.PATTERN, SubscriptionKind.SHARD_CHANNEL
 
@@ -56,6 +61,27 @@ class PubSubRegistry:
         self._waiting: OrderedDict[Subscriber, list[bytes]] = OrderedDict()
         """Messages to channels with so many subscribers that sending takes several event-loop iterations."""
         self._scheduled = False
+        self._listeners: OrderedDict[Subscriber, int] = OrderedDict()
+        """The subscribers that depend on other nodes' messages, each with the time since which. Oldest first."""
+
+    def add_listener(self, subscriber: Subscriber) -> None:
+        """Close a subscriber's connection after any gap from now on."""
+        self._listeners.setdefault(subscriber, boot_time_ns())
+
+    def remove_listener(self, subscriber: Subscriber) -> None:
+        """Undo `add_listener`, if it was called."""
+        self._listeners.pop(subscriber, None)
+
+    def close_listeners(self, reason: str, age_ns: int) -> None:
+        """Disconnect the listeners that had subscribed before a gap, which ended `age_ns` ago."""
+        ended_ns = boot_time_ns() - age_ns * 9 // 10        # another clock has measured it, and may run faster
+        count = 0
+        while self._listeners and next(iter(self._listeners.values())) <= ended_ns:
+            subscriber, _ = self._listeners.popitem(last=False)
+            subscriber.connection.abort()
+            count += 1
+        if count:
+            log.warning("disconnecting %d Redis subscribers: %s", count, reason)
 
     def subscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Add a subscription to a channel or a pattern."""

@@ -57,3 +57,5 @@ class ScriptMessages:
         if self._caught_up.is_set():
             deliver = partial(self._channels.deliver_local, channel, message, sharded)
             self._service.held_messages.add_applied(deliver, len(channel) + len(message))
+        elif self._channels.receiver_count(channel, sharded):
+            self._channels.close_listeners("this node cannot tell whether a script's message is new", 0)

@@ -89,6 +89,8 @@ class Subscriber:
             self.has_changed = True
             if (end := subscribed.pop(name)) is not None:
                 end()
+            if not self.count:
+                self._registry.remove_listener(self)
 
     async def confirm(self, shared: asyncio.Future[list[None]], confirmation: Reply, *, ends_command: bool) -> Reply:
         """Wait until the reachable nodes count the changed subscriptions, which `shared` reports.

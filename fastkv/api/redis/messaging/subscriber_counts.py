@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.glob import match_within
@@ -169,6 +169,8 @@ class SubscriberCounts:
         self._channels_bytes = channels_bytes
         """The limit on the names of the channels that are kept for each peer."""
         self._requests, self._local = requests, local
+        self.on_counted: Callable[[list[str]], None] = lambda peers: None
+        """Called with the peers whose subscribers a PUBSUB reply covers."""
         self._senders: dict[str, CountSender] = {}
         self._received: dict[str, PeerCounts] = {}
         local.on_change = self._on_change
@@ -199,7 +201,13 @@ class SubscriberCounts:
         The stored counts may be out of date if this node has just started or resumed, so each peer confirms them.
         """
         await asyncio.gather(*map(self._sync, self._requests.reachable))
-        return [self._received[peer] for peer in self._requests.reachable if peer in self._received]
+        return self.reachable_counts()
+
+    def reachable_counts(self) -> list[PeerCounts]:
+        """Return the stored counts of the reachable peers. The others will disconnect their subscribers."""
+        peers = [peer for peer in self._requests.reachable if peer in self._received]
+        self.on_counted(peers)
+        return [self._received[peer] for peer in peers]
 
     async def _sync(self, peer: str) -> None:
         await self._requests.ask(peer, SyncCounts(resend=peer not in self._received))
