@@ -24,6 +24,7 @@ from fastkv.node.cluster.admin import AdminCallback
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
 from fastkv.service.backup_reports import BackupReports
+from fastkv.service.catch_up import CatchUp
 from fastkv.service.cross_shard.access import Forwarder
 from fastkv.service.cross_shard.service import CrossShardService
 from fastkv.service.diagnostics import reports
@@ -79,6 +80,7 @@ class NodeService:
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
         self.scans = ScanService(config, node, encoded, encryption, self.request_time)
         self.kv = KeyValueService(encoded, self.scans)
+        self.catch_up = CatchUp(node, config.limits.leader_wait_ms / 1000)
         self.commands = RedisCommands(node, encoded.sink_of)
         node.commands.on_old_cluster = OptimisticCommands(node, self.kv, config.limits.request_timeout_ms / 1000).submit
         self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
@@ -249,7 +251,10 @@ class NodeService:
             else:
                 self._node.admin(request, deliver)
 
-        self.encoded.confirm_permissions(confirmed)
+        if action in ("access", "usage") and not self.auth_enabled:
+            self.catch_up.then(partial(confirmed, Status.OK, 0, 0, b""))
+        else:
+            self.encoded.confirm_permissions(confirmed)
 
     def _deliver_labelled(self, deliver: AdminCallback, status: int, response: dict[str, Any]) -> None:
         deliver(status, self.shards.label(response))

@@ -77,7 +77,7 @@ def test_portalocker_learns_that_a_paused_node_has_lost_its_lock(cluster: Cluste
 
 
 @pytest.mark.sample
-def test_a_broken_link_disconnects_subscribers_only_if_it_has_lost_a_message(cluster: Cluster, stack: ExitStack) -> None:
+def test_a_broken_link_disconnects_subscribers_only_if_it_loses_a_message(cluster: Cluster, stack: ExitStack) -> None:
     sender, receiver = cluster.followers()
     channel = listen(stack, receiver, "news")
     pattern = listen(stack, receiver, "n*", "psubscribe")
@@ -183,8 +183,9 @@ def test_a_snapshot_disconnects_the_subscribers_that_miss_the_messages_of_script
         "raft": {**PATIENT["raft"], "snapshot_log_bytes": "64KiB"},
         "storage": {"segment_bytes": "1MiB", "checkpoint_wal_bytes": "1MiB", "checkpoint_age_s": 1},
     }
-    with running_cluster(tmp_path, proxied=True, settings=settings) as cluster, redis_client(cluster.leader()) as client:
+    with running_cluster(tmp_path, proxied=True, settings=settings) as cluster:
         leader, (away, other) = cluster.leader(), cluster.followers()
+        client = stack.enter_context(redis_client(leader))
         subscriber = listen(stack, away, "scripts")
         with away.paused():
             for node in (leader, other):

@@ -252,8 +252,8 @@ class Client:
         if status == Status.OK:
             revision = RECORD.unpack_from(payload, STALE_PREFIX.size)[0]
             value = payload[STALE_PREFIX.size + RECORD.size :].decode()
-        node_id = operation.endpoint.node_id
-        self._seen.add_stale(StaleRead(node_id, applied_index, operation.key, value, revision, operation.called, age_ms))
+        node = operation.endpoint.node_id
+        self._seen.add_stale(StaleRead(node, applied_index, operation.key, value, revision, operation.called, age_ms))
 
     def _record(self, operation: _Open, status: int, revision: int, payload: bytes) -> None:
         f, key = operation.f, operation.key

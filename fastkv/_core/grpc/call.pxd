@@ -37,6 +37,7 @@ cdef class Endpoint:
     cdef public uint64_t member_id
     cdef public uint64_t term
     cdef public bint has_leader
+    cdef public uint64_t answered_revision  # the highest in any response; a follower may not have applied it yet
     cdef public Py_ssize_t message_limit_bytes
     cdef public uint64_t received_bytes     # on all HTTP/2 connections
     cdef public uint64_t sent_bytes

@@ -34,6 +34,7 @@ class Endpoint:
     member_id: int
     term: int
     has_leader: bool
+    answered_revision: int
     hold: Callable[[Call, bytes], bool] | None
     message_limit_bytes: int
     buffered_bytes: int

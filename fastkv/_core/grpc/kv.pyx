@@ -91,6 +91,8 @@ cdef class RangeHandler(KvHandler):
         read_range(message, &request)
         if request.options & IS_RANGE or not request.is_plain:
             return False
+        if request.is_serializable and call.endpoint.answered_revision > call.endpoint.ingress.table.revision:
+            return False
         call.state = key_bytes(request.key)
         call.endpoint.ingress.read_key(
             call, request.options, Consistency.STALE_READ if request.is_serializable else Consistency.LINEARIZABLE, 0,
@@ -150,6 +152,7 @@ cdef class CommandHandler(KvHandler):
         cdef uint64_t revision = load_u64(head), deleted = 0
         cdef bytes response
         cdef uint8_t* at = NULL
+        call.endpoint.answered_revision = max(call.endpoint.answered_revision, revision)
         if opcode == Opcode.TXN:
             return self.writer.respond(call.endpoint, call.state, revision, payload)
         if opcode != Opcode.PUT:

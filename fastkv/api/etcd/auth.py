@@ -131,6 +131,12 @@ def handlers(context: Context) -> dict[str, Handler]:
         else:
             check_password()
 
+    def log_in_if_enabled(call: Call, request: Any) -> None:
+        if service.auth_enabled:
+            log_in(call, request)
+        else:       # another node may have acknowledged `auth enable`
+            context.after_catching_up(log_in)(call, request)
+
     def status(call: Call, request: Any) -> None:
         response = pb.AuthStatusResponse(
             header=context.header(), enabled=service.auth_enabled,
@@ -139,6 +145,6 @@ def handlers(context: Context) -> dict[str, Handler]:
         call.respond(response.SerializeToString())
 
     return {
-        "Auth/Authenticate": PythonHandler("Auth/Authenticate", log_in, is_public=True),
-        "Auth/AuthStatus": PythonHandler("Auth/AuthStatus", status),
+        "Auth/Authenticate": PythonHandler("Auth/Authenticate", log_in_if_enabled, is_public=True),
+        "Auth/AuthStatus": PythonHandler("Auth/AuthStatus", context.after_catching_up(status)),
     }

@@ -63,7 +63,7 @@ def handlers(context: Context) -> dict[str, Handler]:
         if request.linearizable:
             service.kv.confirm(lambda failure: respond(call) if failure is None else call.fail(failure.status))
         else:
-            respond(call)
+            service.catch_up.then(lambda: respond(call))
 
     # Public as in etcd 3.5: Patroni finds the members before it authenticates.
     return {"Cluster/MemberList": PythonHandler("Cluster/MemberList", member_list, is_public=True)}

@@ -38,12 +38,25 @@ class Context:
     def header(self, revision: int | None = None) -> Any:
         """Return a response header, by default with this node's current revision."""
         endpoint = self.endpoint
+        endpoint.answered_revision = max(endpoint.answered_revision, revision or 0)
         return pb.ResponseHeader(
             cluster_id=endpoint.cluster_id,
             member_id=endpoint.member_id,
             revision=endpoint.ingress.table.revision if revision is None else revision,
             raft_term=endpoint.term,
         )
+
+    def lacks(self, revision: int = 0) -> bool:
+        """Return whether this node has yet to apply a revision, or one that it has acknowledged, unlike etcd."""
+        return max(revision, self.endpoint.answered_revision) > self.endpoint.ingress.table.revision
+
+    def after_catching_up(self, handle: Callable[[Call, Any], object]) -> Callable[[Call, Any], None]:
+        """Return a function that calls `handle` once this node has the acknowledged writes, if it can get them."""
+
+        def wait(call: Call, request: Any) -> None:
+            self.service.catch_up.then(lambda: call.is_finished or handle(call, request))
+
+        return wait
 
 
 def state_bytes(call: Call) -> int:

@@ -38,7 +38,7 @@ def handlers(context: Context) -> dict[str, Handler]:
         is_stale = not context.endpoint.has_leader
         context.service.scans.confirm_range(call.caller, b"", b"", confirmed, stale=is_stale, historical=True)
 
-    methods = {"Maintenance/Hash": hash_state, "Maintenance/HashKV": hash_keys}
+    methods = {"Maintenance/Hash": context.after_catching_up(hash_state), "Maintenance/HashKV": hash_keys}
     return {name: PythonHandler(name, handle) for name, handle in methods.items()}
 
 

@@ -54,6 +54,7 @@ async def _alarm(requests: Requests, request: Any) -> None:
         alarms = [each for each in list_alarms(context, context.service.status()) if member_id in (0, each.memberID)]
         return [each for each in alarms if request.alarm in (pb.AlarmType.NONE, each.alarm)]
 
+    await context.service.catch_up.wait()       # NOSPACE follows the quotas
     if request.action == pb.AlarmAction.GET:
         found = find(0)
     elif request.action == pb.AlarmAction.DEACTIVATE:
@@ -104,6 +105,6 @@ def handlers(context: Context) -> dict[str, Handler]:
 
         context.service.admin(call.caller, {"do": "defrag"}, done)
 
-    methods = {"Maintenance/Status": status, "Maintenance/Defragment": defragment}
+    methods = {"Maintenance/Status": context.after_catching_up(status), "Maintenance/Defragment": defragment}
     alarm = Tasks(context).handlers({"Maintenance/Alarm": _alarm})
     return alarm | {name: PythonHandler(name, handle) for name, handle in methods.items()}

@@ -56,9 +56,15 @@ def serve_range(context: Context, call: Call, request: Any) -> None:
         elif not call.is_finished:
             context.range_queue.add(_RangeJob(context, call, request, end))
 
-    context.service.scans.confirm_range(
-        call.caller, key, end, confirmed, stale=request.serializable, historical=request.revision > 0
-    )
+    def confirm() -> None:
+        context.service.scans.confirm_range(
+            call.caller, key, end, confirmed, stale=request.serializable, historical=request.revision > 0
+        )
+
+    if request.serializable and context.lacks(request.revision):
+        context.service.catch_up.then(confirm)
+    else:
+        confirm()
 
 
 def select(items: list[Any], request: Any) -> tuple[list[Any], bool]:

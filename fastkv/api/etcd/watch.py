@@ -257,7 +257,7 @@ class WatchStream:
         """Handle the oldest requests, after a read round if they depend on what other nodes have acknowledged."""
         batch = [self._requests[at] for at in range(min(len(self._requests), REQUESTS_PER_BATCH))]
         creates = [request.create_request for request in batch if request.HasField("create_request")]
-        needs_revision = any(not create.start_revision for create in creates)
+        needs_revision = any(not create.start_revision or self._context.lacks() for create in creates)
         needs_revision = needs_revision or any(request.HasField("progress_request") for request in batch)
         needs_permissions = bool(creates) and self._service.auth_enabled
 

@@ -25,6 +25,8 @@ from fastkv.service.diagnostics import live_settings
 
 NOTIFICATIONS = "notify-keyspace-events"
 EVENT_CLASSES = b"Ag$lshzxeKEtmdn"
+REPLICATED = (b"maxmemory", b"maxmemory-policy")
+"""The settings that change through the log."""
 LIVE_SETTINGS = {
     **{name: own for name, own in REDIS_NAMES.items() if own in live_settings.NAMES},
     **{own: own for own in live_settings.NAMES},
@@ -76,9 +78,11 @@ async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG GET pattern …: return the matching settings."""
     check_lookups(arguments)
     session.info.checked_read_only |= list(arguments) in ([b"replica-read-only"], [b"slave-read-only"])
-    shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
-    wanted = {name for pattern in arguments for name in await matching(pattern.lower(), shown)}
-    return {name: value for name, value in shown.items() if name in wanted}
+    names = [name.encode() for name in _values(session)]
+    wanted = {name for pattern in arguments for name in await matching(pattern.lower(), names)}
+    if not wanted.isdisjoint(REPLICATED):
+        await session.service.catch_up.wait()
+    return {name.encode(): str(value).encode() for name, value in _values(session).items() if name.encode() in wanted}
 
 
 async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:

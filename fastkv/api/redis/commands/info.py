@@ -22,6 +22,8 @@ Fields = Mapping[str, object]
 
 EVERYTHING = frozenset({b"all", b"everything"})
 NOT_BY_DEFAULT = frozenset({"Commandstats", "Latencystats"})
+REPLICATED = frozenset({"Memory", "Space", "Keyspace"})
+"""The sections that describe the data."""
 PERCENTILES = (50, 99, 99.9)
 DENIAL_FIELDS = {"auth": "auth", "command": "cmd", "key": "key", "channel": "channel"}
 REJECTIONS = frozenset({"OVERLOADED", "PERMISSION_DENIED", "UNAUTHENTICATED", "NO_LEADER", "NO_SPACE"})
@@ -261,6 +263,8 @@ async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
     if "Sentinel" in shown and not session.info.on_sentinel_port:
         shown.remove("Sentinel")
+    if not (REPLICATED.isdisjoint(shown) or session.info.on_sentinel_port):
+        await session.service.catch_up.wait()
     return VerbatimString("\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode())
 
 
