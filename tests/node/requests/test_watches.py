@@ -322,3 +322,17 @@ def test_a_quiet_watch_on_a_moved_slot_ends_with_the_current_revision() -> None:
     watcher.watch.notify = lambda status, revision, _: ends.append((status, revision))
     node.watches.end_moved()
     assert ends == [(Status.MOVED, 3)]
+
+
+def test_a_learner_that_is_cut_off_ends_its_watches() -> None:
+    learner = Bench(("node-2", "node-3", "node-4"))
+    learner.follow()
+    statuses: list[int] = []
+    learner.node.watches.open(ALL, None, lambda status, revision, events: statuses.append(status), lambda: 0)
+    for _ in range(100):
+        learner.follow()
+        learner.ticks(1)
+    assert set(statuses) == {Status.OK}
+    learner.ticks(200)
+    assert learner.node.leader, "it cannot campaign, so it never forgets its leader"
+    assert statuses[-1] == Status.WATCH_ENDED

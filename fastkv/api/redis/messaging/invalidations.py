@@ -198,7 +198,7 @@ class Invalidations:
         self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._check)
         status = self._service.status()
         for tracker in list(self.trackers.values()):
-            if not status.leader or status.alarm or status.fetch_progress:
+            if not (status.leader and status.readiness.has_leader) or status.alarm or status.fetch_progress:
                 tracker.invalidate_all()
             tracker.check_permissions()
             tracker.send(early=tracker.is_overdue)
