@@ -25,6 +25,8 @@ MAX_ADMINISTRATORS = 16
 RESERVE = MAX_NEW + MAX_ADMINISTRATORS
 REPLACEABLE_AFTER_S = 5.0
 """How long a client may stay silent or unauthenticated before a new connection can take its place."""
+KEPT_SHARE = 4
+"""This fraction of the places is not lent to outgoing connections."""
 LOG_INTERVAL_S = 10.0
 
 
@@ -46,13 +48,14 @@ class ConnectionLimit:
         self.reserve: dict[Abortable, Callable[[], bool]] = {}
         """The connections beyond the limit, each with its `is_identified`, the least recently used first."""
         self._administrators: set[Abortable] = set()
+        self._borrowed = 0
         self.refused = 0
         self._logged_at = -math.inf
 
     @property
     def available(self) -> int:
         """The number of further clients that fit into the limit."""
-        return self._limit - len(self._clients)
+        return self._limit - len(self._clients) - self._borrowed
 
     @property
     def problem(self) -> str:
@@ -92,6 +95,17 @@ class ConnectionLimit:
         self._unidentified.pop(connection, None)
         self.reserve.pop(connection, None)
         self._administrators.discard(connection)
+
+    def borrow(self) -> bool:
+        """Take a client's place for an outgoing connection. Return False if that would leave too few for clients."""
+        if self.available <= self._limit // KEPT_SHARE:
+            return False
+        self._borrowed += 1
+        return True
+
+    def give_back(self) -> None:
+        """Return a borrowed place."""
+        self._borrowed -= 1
 
     def _add_client(self, connection: Abortable, is_identified: Callable[[], bool]) -> bool:
         now = time.monotonic()

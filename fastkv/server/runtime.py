@@ -210,7 +210,7 @@ class Runtime:
             tls_problems=lambda: self.links.tls_problems,
             archive=parts.archive,
         )
-        self._forwarder = ShardForwarder(config, encryption)
+        self._forwarder = ShardForwarder(config, encryption, lambda: self.redis.limit)
         self.service = NodeService(
             config, self.node, sources, self.links, encryption, self._reclaimer.defragment,
             connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,

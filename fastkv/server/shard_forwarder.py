@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from fastkv._core.codes import Opcode, Status
+from fastkv.api.connection_limit import ConnectionLimit
+from fastkv.api.memory_costs import TLS_BYTES
 from fastkv.client.addresses import Address
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
@@ -17,6 +20,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.tls import ClientTls
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.config import OFF, NodeConfig
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import Overloaded, Unauthenticated, Unavailable, WatchEnded, error_for
 from fastkv.net.certificates import PEER_SERVER_NAME, is_any_node
 from fastkv.net.tls import NodeTls
@@ -28,8 +32,9 @@ from fastkv.shard_map import Shard
 from fastkv.wire.http import encode_cancel
 from fastkv.wire.shards import Ask
 
-MAX_ROUTES = 256
-"""The pairs of an identity and a shard that have a connection."""
+MIN_ROUTES = 256
+"""The pairs of an identity and a shard that can always have a connection. Each further one takes a client's place."""
+ROUTE_BYTES = 32 << 10
 IDLE_S = 30.0
 SLOW_TIMEOUTS = 3
 """The request timeouts that a slow request may take."""
@@ -74,7 +79,6 @@ class _Route:
     was_denied: bool = False
     """Whether the shard may have revoked the connection's user, which only a new connection could undo."""
     requests: int = 0
-    idle_timer: asyncio.TimerHandle | None = None
     probe: asyncio.Task[Reply] | None = None
 
     async def find_working_node(self) -> None:
@@ -111,12 +115,19 @@ async def _subscribe(connection: Connection, body: bytes, on_part: Callable[[byt
 class ShardForwarder:
     """The `Forwarder` of `service.cross_shard`. The client library decides what is retried, and what is unknown."""
 
-    def __init__(self, config: NodeConfig, encryption: NodeTls | None) -> None:
+    def __init__(
+        self, config: NodeConfig, encryption: NodeTls | None, connections: Callable[[], ConnectionLimit]
+    ) -> None:
         self._config = config
+        self._connections = connections
         self._timeout_s = config.limits.request_timeout_ms / 1000
         self._encryption = encryption
         self._client_tls: ClientTls | None = None
         self._routes: dict[_RouteKey, _Route] = {}
+        route_bytes = ROUTE_BYTES + (TLS_BYTES if encryption else 0)
+        self._max_routes = MemoryBudget.of(config.limits.memory_bytes).client_bytes // route_bytes
+        self._idle: OrderedDict[_RouteKey, asyncio.TimerHandle] = OrderedDict()
+        """The timers that close the routes without requests, oldest first."""
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
@@ -154,8 +165,7 @@ class ShardForwarder:
         route = self._routes.get(key) or self._open(key, tls)
         route.cluster.endpoints = list(map(Address.parse, shard.addresses))
         route.requests += 1
-        if route.idle_timer is not None:
-            route.idle_timer.cancel()
+        self._end_idling(key)
         try:
             yield route
         except ClientClosed:
@@ -166,7 +176,7 @@ class ShardForwarder:
             route.requests -= 1
             if not route.requests and not self._is_closed:
                 idle_s = 0 if route.was_denied else IDLE_S
-                route.idle_timer = asyncio.get_running_loop().call_later(idle_s, self._drop, key)
+                self._idle[key] = asyncio.get_running_loop().call_later(idle_s, self._drop, key)
 
     async def _tls_for(self, identity: Identity, shard: Shard) -> ClientTls | None:
         encryption, files = self._encryption, self._config.tls
@@ -187,11 +197,13 @@ class ShardForwarder:
 
     def _open(self, key: _RouteKey, tls: ClientTls | None) -> _Route:
         shard, _, credentials = key
-        if len(self._routes) >= MAX_ROUTES:
-            idle = next((other for other, route in self._routes.items() if not route.requests), None)
-            if idle is None:
-                raise Overloaded("too many users have requests to other shards in flight on this node; retry")
-            self._drop(idle)
+        while not self._take_place():
+            if not self._idle:
+                raise Overloaded(
+                    f"too many users have requests to other shards: all {len(self._routes)} connections of this node "
+                    "are in use; retry, or raise limits.connections or the memory budget"
+                )
+            self._drop(next(iter(self._idle)))
         settings = Settings(
             timeout_s=self._timeout_s,
             connect_timeout_s=TIMEOUT_S,
@@ -202,10 +214,20 @@ class ShardForwarder:
         route = self._routes[key] = _Route(Cluster([], settings))
         return route
 
+    def _take_place(self) -> bool:
+        """Count another route, if there is room for it."""
+        count = len(self._routes)
+        return count < MIN_ROUTES or (count < self._max_routes and self._connections().borrow())
+
+    def _end_idling(self, key: _RouteKey) -> None:
+        if (timer := self._idle.pop(key, None)) is not None:
+            timer.cancel()
+
     def _drop(self, key: _RouteKey) -> None:
         route = self._routes.pop(key)
-        if route.idle_timer is not None:
-            route.idle_timer.cancel()
+        self._end_idling(key)
+        if len(self._routes) >= MIN_ROUTES:
+            self._connections().give_back()
         task = asyncio.get_running_loop().create_task(route.cluster.close())
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
