@@ -9,6 +9,7 @@ from fastkv._core.grpc.call import Call, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
+from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.range_reads import RangeReader, Steps
 from fastkv.service.results import Failure
@@ -46,6 +47,7 @@ class _HashJob:
     """Hashes the keys of database 0 with their records, at one revision; see `range_queue.Job`."""
 
     response_bytes = 0
+    memory_bytes = REQUEST_BYTES
 
     def __init__(self, context: Context, call: Call, revision: int) -> None:
         self.call = call

@@ -1,14 +1,13 @@
-"""Runs the Range calls of a node in steps, taking turns, and bounds their number and their memory."""
+"""Runs the Range calls of a node in steps, taking turns, and bounds their memory."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
+from collections import OrderedDict, deque
 from functools import partial
 from typing import Protocol
 
-from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code
 from fastkv._core.limits import Limit, refusal
 from fastkv.kv.range_reads import Steps
@@ -17,7 +16,8 @@ from fastkv.service.slices import is_over
 
 log = logging.getLogger(__name__)
 
-MAX_CALLS = 4096
+MAX_RUNNING = 4096
+"""Further calls wait, and hold only their requests."""
 TOTAL_RESPONSES = 2
 """All calls together may use this multiple of `limits.etcd_range_bytes`."""
 SMALL_BYTES = 64 << 10
@@ -37,6 +37,10 @@ class Job(Protocol):
         """The size of the part of the response that it holds."""
 
     @property
+    def memory_bytes(self) -> int:
+        """The memory of the read before it starts."""
+
+    @property
     def nbytes(self) -> int:
         """All memory that the read holds."""
 
@@ -50,15 +54,18 @@ class RangeQueue:
         self._timeout_s = service.config.limits.output_timeout_s
         self._jobs: dict[Job, int] = {}
         """The memory counted for each job."""
+        self._waiting: OrderedDict[Job, None] = OrderedDict()
         self._ready: deque[Job] = deque()
         self._unsent: list[tuple[Call, int]] = []
         self._total_bytes = 0
         self._is_scheduled = False
 
     def add(self, job: Job) -> None:
-        """Start a read, or fail its call if there are too many."""
-        if len(self._jobs) >= MAX_CALLS:
-            job.call.fail(Status.OVERLOADED)
+        """Start a read, or queue it if too many are running."""
+        if len(self._jobs) >= MAX_RUNNING:
+            self._waiting[job] = None
+            job.call.on_close = partial(self._waiting.pop, job)
+            job.call.state = job
         else:
             self._jobs[job] = 0
             self._resume(job)
@@ -159,3 +166,7 @@ class RangeQueue:
     def _remove(self, job: Job) -> None:
         self._total_bytes -= self._jobs.pop(job, 0)
         job.steps.close()
+        if self._waiting and len(self._jobs) < MAX_RUNNING:
+            oldest, _ = self._waiting.popitem(last=False)
+            oldest.call.on_close = oldest.call.state = None
+            self.add(oldest)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from io import BytesIO
-from operator import attrgetter, itemgetter
+from operator import attrgetter
 from typing import Any
 
 from fastkv._core.codes import RECORD_HEADER_BYTES, Status
@@ -14,20 +14,17 @@ from fastkv._core.limits import Limit, refusal
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.schema import pb
+from fastkv.api.etcd.sorted_items import SortedItems
+from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.errors import Compacted, FutureRevision
-from fastkv.kv.range_reads import CHUNK_BYTES, CHUNK_KEYS, WHOLE_RECORDS, RangeReader, Steps
+from fastkv.kv.range_reads import CHUNK_KEYS, WHOLE_RECORDS, RangeReader, Steps
 from fastkv.service.results import Failure
 
 BUFFER_SHARE = 16
 """A response is streamed if it exceeds this fraction of `limits.etcd_range_bytes`."""
 MAX_MESSAGE_BYTES = (1 << 31) - 1
 """The largest message that Protocol Buffers can decode."""
-MAX_SORTED_KEYS = 200_000
-SORTED_KEY_OVERHEAD_BYTES = 150
 INVALID_SORT = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: invalid sort option")
-TOO_MANY_TO_SORT = errors.Error(
-    Code.RESOURCE_EXHAUSTED, f"fastkv: cannot sort more than {MAX_SORTED_KEYS} keys; set a lower limit"
-)
 
 _NONE, _DESCEND = pb.SortOrder.NONE, pb.SortOrder.DESCEND
 _KEY, _VALUE = pb.SortTarget.KEY, pb.SortTarget.VALUE
@@ -141,20 +138,22 @@ class _RangeJob:
         self._out = BytesIO()       # it grows in place and yields its contents without a copy
         self._buffer_bytes = context.service.config.limits.etcd_range_bytes // BUFFER_SHARE
         self._rest: _Rest | None = None
-        self._sorted: list[tuple[Any, bytes]] = []
-        self._sorted_bytes = 0
+        self._sorted = SortedItems(request.limit, is_descending=request.sort_order == _DESCEND)
         self._reader: RangeReader | None = None
         self.steps = self._run(context, end)
 
     @property
     def response_bytes(self) -> int:
-        return self._out.tell() + self._sorted_bytes
+        return self._out.tell() + self._sorted.response_bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        return 2 * (REQUEST_BYTES + int(self._request.ByteSize()))
 
     @property
     def nbytes(self) -> int:
-        sorting_bytes = self._sorted_bytes + SORTED_KEY_OVERHEAD_BYTES * len(self._sorted)      # for the sort targets
         reader_bytes = self._reader.nbytes if self._reader else 0
-        return self.response_bytes + sorting_bytes + reader_bytes + self.call.unsent_bytes()
+        return self._out.tell() + self._sorted.nbytes + reader_bytes + self.call.unsent_bytes()
 
     def _run(self, context: Context, end: bytes) -> Steps[bytes | None]:
         request, readers, ingress = self._request, context.service.scans.ranges, context.endpoint.ingress
@@ -177,8 +176,6 @@ class _RangeJob:
             self.call.finish(*errors.FUTURE_REVISION)
         except Compacted:
             self.call.fail(Status.COMPACTED if request.revision > 0 else Status.OVERLOADED)
-        except _TooManyToSort:
-            self.call.finish(*TOO_MANY_TO_SORT)
         finally:
             if reader is not None:
                 readers.release(reader, keep=more)
@@ -195,19 +192,13 @@ class _RangeJob:
             chunk, keys = yield from self._read_chunk(reader, scan_limit - count if scan_limit else CHUNK_KEYS)
             count += keys
             if needs_sorting:
-                self._add_sorted(encoder.encode_for_sorting(chunk))
+                yield from self._sorted.add(encoder.encode_for_sorting(chunk))
             else:
                 self._add(encoder.encode(chunk, request.limit), rest)
             del chunk       # it is not counted in `nbytes`
             yield None
         count += yield from reader.count_rest()
-        while self._sorted:
-            written, limit_bytes = 0, self._out.tell() + CHUNK_BYTES
-            while written < len(self._sorted) and self._out.tell() < limit_bytes:
-                self._sorted_bytes -= self._out.write(self._sorted[written][1])
-                written += 1
-            del self._sorted[:written]
-            yield None
+        yield from self._sorted.write_to(self._out)
         more = bool(0 < request.limit < encoder.matched)
         tail = pb.RangeResponse(more=more, count=count).SerializeToString()
         if self._rest:
@@ -248,19 +239,3 @@ class _RangeJob:
             del part
         call.send_part(tail)
         call.finish()
-
-    def _add_sorted(self, items: list[tuple[Any, bytes]]) -> None:
-        """Merge a chunk into the sorted items, and drop those beyond the limit. Equal items stay in key order."""
-        request, kept = self._request, self._sorted
-        kept += items
-        kept.sort(key=itemgetter(0), reverse=request.sort_order == _DESCEND)
-        self._sorted_bytes += sum(len(field) for _, field in items)
-        if request.limit > 0:
-            self._sorted_bytes -= sum(len(field) for _, field in kept[request.limit :])
-            del kept[request.limit :]
-        if len(kept) > MAX_SORTED_KEYS:
-            raise _TooManyToSort
-
-
-class _TooManyToSort(Exception):
-    """More than MAX_SORTED_KEYS keys would be in the response."""

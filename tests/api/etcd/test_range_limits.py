@@ -10,8 +10,8 @@ import pytest
 import fastkv
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
-from fastkv.api.etcd import errors
-from fastkv.api.etcd.context import Context
+from fastkv.api.etcd import errors, range_queue
+from fastkv.api.etcd.context import Context, state_bytes
 from fastkv.api.etcd.ranges import serve_range
 from fastkv.api.etcd.schema import pb
 from fastkv.chaos.polling import until
@@ -129,3 +129,13 @@ async def test_a_stopping_node_fails_its_reads(ranges):
     ranges.node.runtime.node.stop()
     await asyncio.sleep(0)
     assert call.status == errors.STOPPED
+
+
+@in_loop
+async def test_further_calls_wait_for_the_running_ones(ranges, monkeypatch):
+    monkeypatch.setattr(range_queue, "MAX_RUNNING", 2)
+    calls = [ranges.start(serializable=True, limit=1) for _ in range(6)]
+    assert [call.state is not None for call in calls] == [False] * 2 + [True] * 4
+    assert state_bytes(calls[-1]) > 0
+    calls.pop(3).abandon()
+    assert [(await ranges.finish(call)).response.count for call in calls] == [1000] * 5
