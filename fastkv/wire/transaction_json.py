@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
-from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_WIDE_STEPS, CompareTarget, Relation, prefix_end
+from fastkv.codec import MAX_KEY_BYTES, CompareTarget, Relation, prefix_end
 from fastkv.config.parsers import parse_quantity
 from fastkv.wire.counter import HIGH, LOW
 from fastkv.wire.requests import (
@@ -50,6 +50,8 @@ FIELDS = {
 }
 """The fields of each operation. A string in place of the object is short for the first field."""
 VERBS = (*FIELDS, "txn")
+MAX_LEVELS = 48
+"""As in `_core/log/txn_codec.pxd`, which a client may lack."""
 BASE64 = "_base64"
 _BINARY = frozenset(name + BASE64 for name in ("key", "value", "prefix", "start", "end"))
 
@@ -97,9 +99,11 @@ def parse_transaction(document: object, value_limit_bytes: int | None = None) ->
     return complete(parse_incrementally(document, value_limit_bytes))
 
 
-def parse_incrementally(document: object, value_limit_bytes: int | None) -> Incremental[Document]:
+def parse_incrementally(
+    document: object, value_limit_bytes: int | None, max_steps: int | None = None
+) -> Incremental[Document]:
     """Parse as `parse_transaction` does, yielding after each comparison and step."""
-    return _Parser(value_limit_bytes).transaction("", document, 0)
+    return _Parser(value_limit_bytes, max_steps).transaction("", document, 0)
 
 
 def range_within(prefix: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -197,14 +201,15 @@ class _Object:
 class _Parser:
     """Parses one document, and counts its steps across nested transactions."""
 
-    def __init__(self, value_limit_bytes: int | None) -> None:
+    def __init__(self, value_limit_bytes: int | None, max_steps: int | None) -> None:
+        self._max_steps = max_steps
         self._value_limit_bytes = value_limit_bytes
         self._steps = 0
 
     def transaction(self, place: str, value: object, depth: int) -> Incremental[Document]:
         obj = _Object(place, value, ("if", "then", "else"))
-        if depth == MAX_DEPTH:
-            obj.fail(f"transactions may be nested at most {MAX_DEPTH} deep", "TRANSACTION_TOO_LARGE")
+        if depth == MAX_LEVELS:
+            obj.fail(f"transactions may be nested at most {MAX_LEVELS} deep", "TRANSACTION_TOO_LARGE")
         document = Document([], [], [])
         for each in self._elements(obj, "if"):
             document.compares.append(_compare(*each))
@@ -222,8 +227,11 @@ class _Parser:
             obj.fail(f"{part} must be a list")
         place = f"{obj.place}.{part}" if obj.place else part
         self._steps += len(elements)
-        if self._steps > MAX_WIDE_STEPS:
-            message = f"{place}: a transaction may have at most {MAX_WIDE_STEPS} comparisons and steps"
+        if self._max_steps is not None and self._steps > self._max_steps:
+            message = (
+                f"{place}: a transaction may have at most {self._max_steps} comparisons and steps; split it, or raise "
+                "limits.request_memory_bytes"
+            )
             raise DocumentError(message, "TRANSACTION_TOO_LARGE")
         return ((f"{place}[{number}]", each) for number, each in enumerate(elements))
 

@@ -144,7 +144,7 @@ def test_etcd_allows_deletes_to_overlap_each_other_but_not_a_put(node):
     assert node.do(Txn(then=deletes)) == Status.WRITTEN_TWICE
     for delete in deletes:
         assert node.do(etcd_txn(delete, Put(b"a", b""))) == Status.WRITTEN_TWICE
-    assert node.do(etcd_txn(*[Delete(b"a")] * 3000)) == Status.TRANSACTION_TOO_LARGE
+    assert node.do(etcd_txn(*[Delete(b"a")] * 3000)) == Status.UNSUPPORTED, "the node has an older protocol version"
     assert [result.number for result in node.do(etcd_txn(*deletes))] == [1, 0, 1, 1]
 
 

@@ -30,7 +30,7 @@ from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport (
-    Requirements, check_request, complete_command, is_keep_alive, longest_value, required_version,
+    Requirements, check_request, complete_command, is_keep_alive, longest_value, required_version, step_limit,
 )
 from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, max_argument_bytes, operation_by_opcode
 from fastkv._core.record cimport visible_bytes
@@ -121,7 +121,9 @@ cdef class Ingress:
         """Validate and propose a command. `confirmed` means it has waited for a read round, so the state is current."""
         cdef Command command
         cdef Requirements needs
-        cdef int status = check_request(operation, body, nbytes, db, self.value_limit_bytes, &command, &needs)
+        cdef int64_t max_steps = step_limit(self.table.limits.memory_bytes) if operation.opcode == Opcode.TXN else 0
+        cdef int status = check_request(
+            operation, body, nbytes, db, self.value_limit_bytes, max_steps, &command, &needs)
         cdef WriteBatch batch
         cdef uint8_t* entry
         cdef User user

@@ -11,14 +11,15 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
-    Kind, MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS,
-    MAX_TXN_RESULT_BYTES, MAX_WIDE_STEPS, Opcode, RESULT_BYTES, Status,
+    Kind, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_TXN_RESULT_BYTES, MAX_WIDE_STEPS, Opcode,
+    RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.denials cimport entry_denied
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 from fastkv._core.internal_key cimport Key
-from fastkv._core.limits cimport Limit, REFUSAL_BYTES, refusal
+from fastkv._core.limits cimport KEY_MEMORY, Limit, REFUSAL_BYTES, refusal
+from fastkv._core.log.txn_codec cimport MAX_LEVELS, STEPS_PER_RANGE
 from fastkv._core.state.shards.slots cimport SLOT_BYTES, Slots, hash_slot, moved_message
 
 
@@ -273,9 +274,10 @@ cdef bytes TOO_MANY_KEYS_MESSAGE = (
     b"too many keys: until all nodes of the cluster are upgraded, a range or lease is limited to %d keys, and a deleted"
     b" range to %d MiB; nothing was changed, split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
-    b"transaction too large: the limits are %d comparisons and steps, %d nested transactions in %d levels, %d deleted"
-    b" ranges times writes and, until all nodes of the cluster are upgraded, %d MiB of results; nothing was changed,"
-    b" split it" % (MAX_WIDE_STEPS, MAX_NESTED_TXNS, MAX_DEPTH, MAX_OVERLAP_CHECKS, MAX_TXN_RESULT_BYTES >> 20))
+    b"transaction too large: the limits are %d levels; %d comparisons and steps, or one for each %d bytes of"
+    b" limits.request_memory_bytes if that is more; 1/%d as many deleted ranges; and, until all nodes of the cluster"
+    b" are upgraded, %d MiB of results; nothing was changed, split it" % (
+        MAX_LEVELS, MAX_WIDE_STEPS, KEY_MEMORY, STEPS_PER_RANGE, MAX_TXN_RESULT_BYTES >> 20))
 
 
 # The default message for each error status. Validation errors are included, so that all protocols use the same text.

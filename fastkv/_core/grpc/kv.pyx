@@ -134,10 +134,18 @@ cdef class CommandHandler(KvHandler):
         self.method, self.translator, self.writer = method, Translator(), ResponseWriter()
 
     cdef bint submit(self, Call call, Key message) except -1:
+        try:
+            self.translator.translate(self.method, message, call.endpoint.ingress.table.limits.memory_bytes)
+            return self.submit_translated(call)
+        finally:
+            if message.nbytes > SMALL_RECORD_BYTES:     # do not keep the memory of a large request
+                self.translator.body.clear()
+                self.translator.plan.clear()
+
+    cdef bint submit_translated(self, Call call) except -1:
         cdef Translator translator = self.translator
         cdef uint8_t opcode = Opcode.TXN
         cdef Py_ssize_t start = 0
-        translator.translate(self.method, message)
         if not translator.is_plain:
             return False
         if self.method != Method.TXN_OP and not translator.plan.data[1] & WANTS_PREVIOUS:

@@ -52,9 +52,11 @@ cdef class Translator:
     cdef WriteBuffer body
     cdef WriteBuffer plan
     cdef readonly bint is_plain     # all Range operations are plain; otherwise the command is incomplete
-    cdef Py_ssize_t step_count
+    cdef int64_t step_count
+    cdef int64_t memory_bytes       # that the request may use
 
-    cdef int translate(self, Method method, Key message) except -1
+    cdef int translate(self, Method method, Key message, int64_t memory_bytes) except -1
+    cdef int count_step(self) except -1
     cdef Py_ssize_t begin_step(self, uint8_t opcode) except -1
     cdef void end_step(self, Py_ssize_t begin) noexcept
     cdef int add_plan(self, Method method, uint8_t options, Key key) except -1
@@ -63,6 +65,8 @@ cdef class Translator:
     cdef int add_put(self, Key message) except -1
     cdef int add_delete(self, Key message) except -1
     cdef int add_compare(self, Key message) except -1
-    cdef int add_operation(self, Key message, int allowed, int depth) except -1
-    cdef Py_ssize_t begin_txn(self) except -1
-    cdef int add_txn(self, Key message, int allowed, int depth) except -1
+    cdef int add_operation(self, Key message, int depth) except -1
+    cdef Py_ssize_t begin_txn(self, bint is_wide) except -1
+    cdef void set_count(self, Py_ssize_t header, int part, Py_ssize_t count) noexcept
+    cdef Py_ssize_t add_part(self, Key message, int part, int depth) except -1
+    cdef int add_txn(self, Key message, int depth) except -1

@@ -6,20 +6,26 @@ the translation also yields a *plan*, which `kv_responses.pyx` follows. It has o
     u8 Method | u8 options | u32 length | u32 length of the first branch | a key, or the entries of both branches
 """
 
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport UINT16_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    COMMAND_HEADER_BYTES, CommandFlag, CompareTarget, MAX_DEPTH, MAX_KEY_BYTES, MAX_KEYS_PER_ENTRY, MAX_STEPS, Opcode,
-    Relation, ScanFlag, TXN_ETCD_RULES,
+    COMMAND_HEADER_BYTES, CommandFlag, CompareTarget, MAX_KEY_BYTES, MAX_KEYS_PER_ENTRY, Opcode, Relation, ScanFlag,
+    TXN_ETCD_RULES, TXN_WIDE,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, store_u16, store_u32
 from fastkv._core.grpc.protobuf cimport Field, WIRE_BYTES, WIRE_VARINT, is_bytes, is_varint, read_field
 from fastkv._core.internal_key cimport Key
+from fastkv._core.limits cimport KEY_MEMORY, Limit, refusal
+from fastkv._core.log.txn_codec cimport MAX_LEVELS
 
 cdef enum:
-    MAX_OPERATIONS = 128            # etcd's default for --max-txn-ops
+    MAX_COUNT = 0xFF_FFFF           # of a wide header
+    # The parts of a transaction: the field numbers of TxnRequest, minus 1.
+    COMPARISONS = 0
+    SUCCESS = 1
+    PARTS = 3
     # etcd's enums.
     SORT_ASCEND = 1
     TARGET_VALUE = 3
@@ -101,29 +107,36 @@ cdef class Translator:
     def __cinit__(self):
         self.body, self.plan = WriteBuffer(), WriteBuffer()
 
-    cdef int translate(self, Method method, Key message) except -1:
+    cdef int translate(self, Method method, Key message, int64_t memory_bytes) except -1:
         """Set `body` and `plan`. A Put or a DeleteRange becomes a transaction with that one operation."""
         cdef Py_ssize_t header
         cdef int steps
         self.body.length = self.plan.length = self.step_count = 0
         self.is_plain = True
+        self.memory_bytes = min(memory_bytes, <int64_t>KEY_MEMORY * MAX_COUNT)
         if method == TXN_OP:
-            return self.add_txn(message, MAX_OPERATIONS, 1)
-        header = self.begin_txn()
+            return self.add_txn(message, 1)
+        header = self.begin_txn(False)
         steps = self.add_put(message) if method == PUT_OP else self.add_delete(message)
-        store_u16(self.body.data + header + 2, <uint16_t>steps)
+        self.set_count(header, SUCCESS, steps)
         return 0
 
-    def translated(self, Method method, bytes message not None):
+    def translated(self, Method method, bytes message not None, int64_t memory_bytes=1 << 30):
         """Return the command's body and the plan, for tests. Raises InvalidRequest."""
-        self.translate(method, Key(<const uint8_t*><char*>message, len(message)))
+        self.translate(method, Key(<const uint8_t*><char*>message, len(message)), memory_bytes)
         return self.body.take(), self.plan.take()
+
+    cdef int count_step(self) except -1:
+        """Count a comparison or a step like a changed key, because it takes memory even if it is not executed."""
+        self.step_count += 1
+        if KEY_MEMORY * self.step_count > self.memory_bytes:
+            refusal(Limit.REQUEST_MEMORY, KEY_MEMORY * self.step_count, self.memory_bytes)      # logs the figures
+            refuse(TOO_MANY_OPERATIONS)
+        return 0
 
     cdef Py_ssize_t begin_step(self, uint8_t opcode) except -1:
         """Write a step's header, and return the position of its body."""
-        self.step_count += 1
-        if self.step_count > MAX_STEPS:
-            refuse(TOO_COMPLEX)
+        self.count_step()
         self.body.put_u32(0)
         self.body.put_u32(opcode)
         return self.body.length
@@ -270,10 +283,10 @@ cdef class Translator:
         self.body.put(key.at, key.nbytes)
         self.body.put(bound.at, bound.nbytes)
         self.body.put(value.at, value.nbytes)
-        self.step_count += 1
-        return 0
+        self.count_step()
+        return 1
 
-    cdef int add_operation(self, Key message, int allowed, int depth) except -1:
+    cdef int add_operation(self, Key message, int depth) except -1:
         cdef Cursor cursor
         cdef Field field
         cdef Field chosen = Field(0, 0, NULL, 0)
@@ -293,47 +306,62 @@ cdef class Translator:
         if not is_bytes(&chosen, TXN_OP):
             refuse(EMPTY_OPERATION)
         begin = self.begin_step(Opcode.TXN)
-        self.add_txn(contents(&chosen), allowed, depth + 1)
+        self.add_txn(contents(&chosen), depth + 1)
         self.end_step(begin)
         return 1
 
-    cdef Py_ssize_t begin_txn(self) except -1:
+    cdef Py_ssize_t begin_txn(self, bint is_wide) except -1:
         """Start an empty transaction, and return the position of its header."""
-        cdef bint is_outermost = not self.body.length
+        cdef Py_ssize_t header = self.body.length + COMMAND_HEADER_BYTES
+        cdef uint64_t flags = TXN_WIDE if is_wide else 0
+        if not self.body.length:
+            flags |= TXN_ETCD_RULES
         self.body.put_u32(0)
-        self.body.put_u64(<uint64_t>TXN_ETCD_RULES << 48 if is_outermost else 0)
-        return self.body.length - TXN_HEADER_BYTES
+        self.body.put_u64(flags << 48)
+        if is_wide:
+            self.body.put_u64(0)
+        return header
 
-    cdef int add_txn(self, Key message, int allowed, int depth) except -1:
-        """Add a transaction with at most `allowed` comparisons, and as many operations in each branch."""
+    cdef void set_count(self, Py_ssize_t header, int part, Py_ssize_t count) noexcept:
+        store_u16(self.body.data + header + 2 * part, <uint16_t>count)
+        if count > UINT16_MAX:
+            store_u16(self.body.data + header + TXN_HEADER_BYTES + 2 * part, <uint16_t>(count >> 16))
+
+    cdef Py_ssize_t add_part(self, Key message, int part, int depth) except -1:
+        """Add the comparisons or one branch of a transaction."""
         cdef Cursor cursor
         cdef Field field
-        cdef Key[3][MAX_OPERATIONS] parts       # comparisons, success, failure
-        cdef int[3] counts = [0, 0, 0]
-        cdef int part, i, steps
-        cdef Py_ssize_t header, entry = self.plan.length
-        if depth > MAX_DEPTH:
+        cdef Py_ssize_t count = 0
+        cursor_init(&cursor, message.at, message.nbytes)
+        while next_field(&cursor, &field):
+            if not is_bytes(&field, part + 1):
+                continue
+            if part == COMPARISONS:
+                count += self.add_compare(contents(&field))
+            else:
+                count += self.add_operation(contents(&field), depth)
+        return count
+
+    cdef int add_txn(self, Key message, int depth) except -1:
+        cdef Cursor cursor
+        cdef Field field
+        cdef Py_ssize_t[PARTS] counts = [0, 0, 0]
+        cdef int part
+        cdef Py_ssize_t header
+        cdef Py_ssize_t entry = self.plan.length
+        if depth > MAX_LEVELS:
             refuse(TOO_COMPLEX)
         cursor_init(&cursor, message.at, message.nbytes)
         while next_field(&cursor, &field):
-            if field.tag & 7 == WIRE_BYTES and field.tag >> 3 <= 3:
-                part = (field.tag >> 3) - 1
-                if counts[part] == allowed:
-                    refuse(TOO_MANY_OPERATIONS)
-                parts[part][counts[part]] = contents(&field)
-                counts[part] += 1
-        allowed -= max(counts[0], counts[1], counts[2])
-        header = self.begin_txn()
+            if field.tag & 7 == WIRE_BYTES and field.tag >> 3 <= PARTS:
+                counts[(field.tag >> 3) - 1] += 1
+        header = self.begin_txn(2 * max(counts[0], counts[1], counts[2]) > UINT16_MAX)     # up to two steps for each
         self.add_plan(TXN_OP, 0, NOTHING)
-        store_u16(self.body.data + header, <uint16_t>counts[0])
-        for i in range(counts[0]):
-            self.add_compare(parts[0][i])
-        for part in range(1, 3):
-            steps = 0
-            for i in range(counts[part]):
-                steps += self.add_operation(parts[part][i], allowed, depth)
-            store_u16(self.body.data + header + 2 * part, <uint16_t>steps)
-            store_u32(
-                self.plan.data + entry + (6 if part == 1 else 2),
-                <uint32_t>(self.plan.length - entry - PLAN_HEADER_BYTES))
+        for part in range(PARTS):
+            if counts[part]:
+                self.set_count(header, part, self.add_part(message, part, depth))
+            if part != COMPARISONS:
+                store_u32(
+                    self.plan.data + entry + (6 if part == SUCCESS else 2),
+                    <uint32_t>(self.plan.length - entry - PLAN_HEADER_BYTES))
         return 0

@@ -1,10 +1,16 @@
 # Parsing of transactions, and validation of commands before they are proposed. See txn_codec.pyx.
 
-from libc.stdint cimport uint16_t, uint32_t, uint8_t
+from libc.stdint cimport int64_t, uint16_t, uint32_t, uint8_t
 
 from fastkv._core.cursor cimport Cursor
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
+
+
+cpdef enum:
+    LARGE_TXN_MIN_VERSION = 11      # a transaction beyond the limits that codes.pxd has for them
+    MAX_LEVELS = 48                 # of nested transactions; Protocol Buffers decodes 100 levels of messages
+    STEPS_PER_RANGE = 16            # checking a deleted range takes as long as checking this many keys
 
 
 # The start of a transaction: the number of comparisons, and the number of steps in each branch.
@@ -72,14 +78,17 @@ cdef const Operation* read_entry(EntryBatch batch, Py_ssize_t index, Command* co
 
 # Return the protocol version that a command needs, not counting the steps of a transaction.
 cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil
+# Return how many comparisons and steps a transaction may have, given `limits.request_memory_bytes`.
+cpdef int64_t step_limit(int64_t memory_bytes) noexcept
 # Check that a parsed command can succeed at all. Returns a Status. Needs the GIL, because it uses module-level scratch
-# memory.
+# memory. Only the node that admits a command limits its steps.
 cdef int check_command(
-    const Operation* operation, const Command* command, size_t value_limit, Requirements* needs) noexcept
+    const Operation* operation, const Command* command, size_t value_limit, Requirements* needs, int64_t max_steps=*,
+) noexcept
 # Parse and check a client's command, and place it in database `db`. Returns a Status.
 cdef int check_request(
-    const Operation* operation, const uint8_t* body, size_t nbytes, uint8_t db, size_t value_limit, Command* out,
-    Requirements* needs,
+    const Operation* operation, const uint8_t* body, size_t nbytes, uint8_t db, size_t value_limit, int64_t max_steps,
+    Command* out, Requirements* needs,
 ) noexcept
 # Write this node's value limit into the appends of an entry that ends at `end`, so that all nodes apply it identically.
 cdef void complete_command(

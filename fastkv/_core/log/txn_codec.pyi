@@ -1,4 +1,9 @@
 from fastkv._core.log.entry import EntryBatch
 
+LARGE_TXN_MIN_VERSION: int
+MAX_LEVELS: int
+STEPS_PER_RANGE: int
+
+def step_limit(memory_bytes: int) -> int: ...
 def may_add_data(batch: EntryBatch) -> bool: ...
 def has_only_keep_alives(batch: EntryBatch) -> bool: ...

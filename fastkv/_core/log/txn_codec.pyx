@@ -14,9 +14,7 @@ With TXN_WIDE, the flags are followed by the high halves of the three counts, an
 transaction may have TXN_ETCD_RULES, with which deletes may overlap each other.
 """
 
-from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcmp, memset
+from libc.stdint cimport INT64_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t, uint32_t
 
 from fastkv._core.codes cimport (
     COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ENTRY_HEADER_BYTES,
@@ -26,48 +24,29 @@ from fastkv._core.codes cimport (
     PRIVATE_DB, Relation, SMALLER_VALUE_BYTES, STRICT_INCR_MIN_VERSION, ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32
-from fastkv._core.internal_key cimport compare_keys, hash_key
 from fastkv._core.lease_field cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
+from fastkv._core.limits cimport KEY_MEMORY
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport KEEP_FLAGS, node_flags, parse_command
 from fastkv._core.log.entry cimport EntryBatch
+from fastkv._core.log.write_conflicts cimport (
+    Write, WriteList, append_write, clear_writes, find_conflict, separate_branches,
+)
 from fastkv._core.operations cimport Argument, Command, Operation, operation_by_kind, operation_by_opcode
-
-cdef enum:
-    MIN_BUCKETS = 16
-    KEPT_WRITES = 2048              # the scratch memory for more is freed after each transaction
-
-
-# A key or key range that a step writes.
-cdef struct Write:
-    const uint8_t* key
-    const uint8_t* end
-    uint16_t key_len
-    uint16_t end_len
-    bint is_range
-    bint may_repeat                 # a delete under etcd's rules
-    uint8_t db
-    uint32_t earlier                # index + 1 of the write before it in its bucket, or of the range before it
-    uint16_t depth
-    uint16_t[MAX_DEPTH] branches    # per nesting level: 2 × transaction number, + 1 in `otherwise`
 
 
 cdef struct CheckState:
-    Write* writes
-    uint32_t* buckets               # hash table of single-key writes: index + 1 of the newest
-    uint32_t capacity               # of both arrays
-    uint32_t bucket_count           # in use: a power of two, and at least `count`
-    uint32_t count
-    uint32_t last_range             # index + 1
-    uint32_t overlap_checks
-    int steps
-    uint16_t transactions
+    WriteList writes
+    int64_t steps
+    int64_t max_steps
+    int transactions
     bint etcd_rules
     bint writes_any
     bint adds_data
     bint needs_time
     bint compares_deletions
     bint names_lease
+    bint names_databases
     uint8_t version
     uint8_t last_db
     size_t value_limit
@@ -149,94 +128,43 @@ cdef const Operation* read_command_step(const Step* step, Command* out) noexcept
 # -- validation --------------------------------------------------------------------------------------------------------
 
 
-cdef bint are_exclusive(const Write* a, const Write* b) noexcept nogil:
-    """Return whether two writes are in opposite branches, so that at most one executes."""
-    cdef int i
-    for i in range(min(a.depth, b.depth)):
-        if a.branches[i] != b.branches[i]:
-            return (a.branches[i] ^ b.branches[i]) == 1
-    return False
+cpdef int64_t step_limit(int64_t memory_bytes) noexcept:
+    return max(memory_bytes // <int64_t>KEY_MEMORY, <int64_t>MAX_WIDE_STEPS)
 
 
-cdef bint starts_before_end(const Write* a, const Write* b) noexcept nogil:
-    """Return whether `a` starts before `b` ends."""
-    if not b.is_range:
-        return compare_keys(a.key, a.key_len, b.key, b.key_len) <= 0
-    return not b.end_len or compare_keys(a.key, a.key_len, b.end, b.end_len) < 0
-
-
-cdef bint overlap(const Write* a, const Write* b) noexcept nogil:
-    return a.db == b.db and starts_before_end(a, b) and starts_before_end(b, a)
-
-
-cdef inline uint32_t* bucket_of(const Write* write) noexcept:
-    return &STATE.buckets[hash_key(write.key, write.key_len) & (STATE.bucket_count - 1)]
-
-
-cdef void link_write(uint32_t index) noexcept:
-    cdef Write* write = &STATE.writes[index]
-    cdef uint32_t* newest = &STATE.last_range if write.is_range else bucket_of(write)
-    write.earlier, newest[0] = newest[0], index + 1
-
-
-cdef bint grow_writes() noexcept:
-    """Double the room for writes. Return False if there is no memory."""
-    cdef uint32_t i, count = max(2 * STATE.bucket_count, <uint32_t>MIN_BUCKETS)
-    cdef Write* writes
-    if count > STATE.capacity:
-        writes = <Write*>realloc(STATE.writes, count * sizeof(Write))
-        STATE.writes = writes if writes != NULL else STATE.writes
-        free(STATE.buckets)
-        STATE.buckets = <uint32_t*>calloc(count, sizeof(uint32_t))
-        STATE.capacity = count if writes != NULL and STATE.buckets != NULL else 0
-        if not STATE.capacity:
-            return False
-    memset(STATE.buckets, 0, count * sizeof(uint32_t))
-    STATE.bucket_count, STATE.last_range = count, 0
-    for i in range(STATE.count):
-        link_write(i)
-    return True
-
-
-cdef void release_writes() noexcept:
-    if STATE.capacity > KEPT_WRITES:
-        free(STATE.writes)
-        free(STATE.buckets)
-        STATE.writes, STATE.buckets, STATE.capacity = NULL, NULL, 0
-
-
-cdef int check_overlap(const Write* write, const Write* other) noexcept:
-    """Return a Status: WRITTEN_TWICE if both writes can change one key."""
-    STATE.overlap_checks += 1
-    if STATE.overlap_checks > MAX_OVERLAP_CHECKS:
-        return Status.TRANSACTION_TOO_LARGE
-    if STATE.count >= MAX_WRITES_WITH_RANGES:
-        require(LIMITS_MIN_VERSION)
-    if write.may_repeat and other.may_repeat or not overlap(write, other) or are_exclusive(write, other):
-        return Status.OK
-    return Status.WRITTEN_TWICE
-
-
-cdef int add_write(const Write* write) noexcept:
-    """Record a write. Returns a Status: WRITTEN_TWICE if it conflicts with an earlier write."""
-    cdef const Write* other
-    cdef int status = Status.OK
-    cdef uint32_t place
-    if STATE.count == STATE.bucket_count and not grow_writes():
+cdef int add_write(const Operation* operation, const Command* command, uint8_t db) noexcept:
+    """Record the keys that a step writes. Returns a Status."""
+    cdef Write* write = append_write(&STATE.writes, operation.argument == Argument.RANGE_END)
+    if write == NULL:
         return Status.OVERLOADED
-    place = STATE.count if write.is_range else STATE.last_range
-    while place and status == Status.OK:
-        status = check_overlap(write, &STATE.writes[place - 1])
-        place = place - 1 if write.is_range else STATE.writes[place - 1].earlier
-    place = 0 if write.is_range else bucket_of(write)[0]
-    while place and status == Status.OK:
-        other = &STATE.writes[place - 1]
-        if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0:
-            status = check_overlap(write, other)
-        place = other.earlier
-    STATE.writes[STATE.count] = write[0]
-    link_write(STATE.count)
-    STATE.count += 1
+    write.db = db
+    write.key = command.key
+    write.key_len = command.key_len
+    write.end = command.value
+    write.end_len = <uint16_t>command.value_len if write.is_range else 0
+    write.may_repeat = STATE.etcd_rules and (write.is_range or operation.argument == Argument.NOTHING)
+    return Status.OK
+
+
+cdef int check_writes() noexcept:
+    """Check the writes of a whole transaction against each other. Returns a Status."""
+    cdef WriteList* writes = &STATE.writes
+    cdef int64_t count = writes.count
+    cdef int64_t pairs
+    cdef int status
+    if STEPS_PER_RANGE * <int64_t>writes.ranges > STATE.max_steps:
+        return Status.TRANSACTION_TOO_LARGE
+    status = find_conflict(writes)
+    if count > MAX_WRITES_WITH_RANGES and (writes.ranges or STATE.etcd_rules and writes.repeated_pairs):
+        require(LIMITS_MIN_VERSION)
+    # An older leader compares each range with every write, and each key with its repetitions in all databases.
+    pairs = writes.ranges * (2 * count - writes.ranges - 1) // 2 + writes.repeated_pairs
+    if STATE.names_databases:
+        pairs += STATE.last_db * (writes.repeated_pairs + count // 2)
+    if pairs > MAX_OVERLAP_CHECKS:
+        require(LARGE_TXN_MIN_VERSION)
+    if writes.has_empty_range and writes.ranges > 1 and not STATE.etcd_rules:       # for it, they may overlap
+        require(LARGE_TXN_MIN_VERSION)
     return status
 
 
@@ -279,6 +207,7 @@ cdef inline void require_db(uint8_t db, const uint8_t* field) noexcept:
     """Record the database of a comparison or a step, whose encoded `database` is at `field`."""
     STATE.last_db = max(STATE.last_db, db)
     if load_u16(field):
+        STATE.names_databases = True
         require(DATABASE_MIN_VERSION)
 
 
@@ -296,15 +225,14 @@ cdef int check_compare(const Compare* compare) noexcept nogil:
     return Status.OK
 
 
-cdef int check_step(const Step* step, Write* place) noexcept:
-    """Validate a step. `place` holds its position in the tree of branches."""
+cdef int check_step(const Step* step, int depth) noexcept:
+    """Validate a step of a transaction that is nested in `depth` others."""
     cdef const Operation* operation = operation_by_opcode(step.opcode)
     cdef const uint8_t* key
     cdef uint16_t key_len = 0
     cdef ScanStep scan
     cdef Command command
     cdef int status
-    place.db = step.db
     if step.opcode == Opcode.GET:
         if read_get_step(step, &key, &key_len) < 0:
             return Status.INVALID_REQUEST
@@ -318,7 +246,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
         status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
         if status == Status.OK and (command.flags or command.db):
             status = Status.INVALID_REQUEST
-        return check_steps(command.value, command.value_len, place) if status == Status.OK else status
+        return check_steps(command.value, command.value_len, step.db, depth + 1) if status == Status.OK else status
     status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
     if status == Status.OK and (command.flags & ~(<int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS) or command.db):
         status = Status.INVALID_REQUEST     # conditions and sessions belong to the transaction, not to a step
@@ -331,39 +259,35 @@ cdef int check_step(const Step* step, Write* place) noexcept:
     STATE.adds_data = STATE.adds_data or operation.argument not in (Argument.NOTHING, Argument.RANGE_END)
     STATE.needs_time = STATE.needs_time or command.lease & TTL_FLAG
     STATE.names_lease = STATE.names_lease or names_lease(&command)
-    place.key, place.key_len = command.key, command.key_len
-    place.is_range = operation.argument == Argument.RANGE_END
-    place.may_repeat = STATE.etcd_rules and (place.is_range or operation.argument == Argument.NOTHING)
-    place.end, place.end_len = command.value, <uint16_t>command.value_len if place.is_range else 0
-    return add_write(place)
+    return add_write(operation, &command, step.db)
 
 
-cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noexcept:
-    """Validate a transaction that is nested at the position, and has the database, in `parent`."""
+cdef int check_steps(const uint8_t* at, size_t nbytes, uint8_t db, int depth) noexcept:
+    """Validate a transaction in database `db`, which is nested in `depth` others."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare
-    cdef Step step
-    cdef Write place = parent[0]
+    cdef uint32_t first_write = STATE.writes.count
+    cdef uint32_t middle_write
     cdef const uint8_t* header
-    cdef int i, _, status = Status.OK
+    cdef int _, status
     cursor_init(&cursor, at, nbytes)
-    if read_txn_header(&cursor, &txn_header) < 0 or txn_header.flags & TXN_ETCD_RULES and place.depth:
+    if read_txn_header(&cursor, &txn_header) < 0 or txn_header.flags & TXN_ETCD_RULES and depth:
         return Status.INVALID_REQUEST
     if txn_header.flags & TXN_ETCD_RULES:
         STATE.etcd_rules = True
         require(ETCD_MIN_VERSION)
     STATE.steps += txn_header.compares + txn_header.then + txn_header.otherwise
-    if place.depth == MAX_DEPTH or STATE.steps > MAX_WIDE_STEPS or STATE.transactions > MAX_NESTED_TXNS:
+    if depth == MAX_LEVELS or STATE.steps > STATE.max_steps:
         return Status.TRANSACTION_TOO_LARGE
+    if depth >= MAX_DEPTH or STATE.steps > MAX_WIDE_STEPS or STATE.transactions > MAX_NESTED_TXNS:
+        require(LARGE_TXN_MIN_VERSION)
     if STATE.steps > MAX_STEPS or txn_header.flags & TXN_WIDE:
         require(LIMITS_MIN_VERSION)
-    place.branches[place.depth] = 2 * STATE.transactions
-    place.depth += 1
     STATE.transactions += 1
     for _ in range(txn_header.compares):
         header = cursor.at
-        if read_compare(&cursor, parent.db, &compare) < 0:
+        if read_compare(&cursor, db, &compare) < 0:
             return Status.INVALID_REQUEST
         status = check_compare(&compare)
         if status != Status.OK:
@@ -373,17 +297,30 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
         if compare.what == CompareTarget.DELETION_OF:
             STATE.compares_deletions = True
             require(COMPARE_DELETION_MIN_VERSION)
-    for i in range(txn_header.then + txn_header.otherwise):
-        if i == txn_header.then:
-            place.branches[place.depth - 1] |= 1
+    status = check_branch(&cursor, txn_header.then, db, depth)
+    if status != Status.OK:
+        return status
+    middle_write = STATE.writes.count
+    status = check_branch(&cursor, txn_header.otherwise, db, depth)
+    if status != Status.OK:
+        return status
+    separate_branches(&STATE.writes, first_write, middle_write)
+    return Status.OK if cursor_left(&cursor) == 0 else Status.INVALID_REQUEST
+
+
+cdef int check_branch(Cursor* cursor, int count, uint8_t db, int depth) noexcept:
+    cdef Step step
+    cdef const uint8_t* header
+    cdef int _, status
+    for _ in range(count):
         header = cursor.at
-        if read_step(&cursor, parent.db, &step) < 0:
+        if read_step(cursor, db, &step) < 0:
             return Status.INVALID_REQUEST
         require_db(step.db, header + 6)
-        status = check_step(&step, &place)
+        status = check_step(&step, depth)
         if status != Status.OK:
             return status
-    return Status.OK if cursor_left(&cursor) == 0 else Status.INVALID_REQUEST
+    return Status.OK
 
 
 cdef int check_lease(const Operation* operation, const Command* command) noexcept nogil:
@@ -409,8 +346,8 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
 
 
 cdef int check_request(
-        const Operation* operation, const uint8_t* body, size_t nbytes, uint8_t db, size_t value_limit, Command* out,
-        Requirements* needs,
+        const Operation* operation, const uint8_t* body, size_t nbytes, uint8_t db, size_t value_limit,
+        int64_t max_steps, Command* out, Requirements* needs,
 ) noexcept:
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)
     if status != Status.OK:
@@ -418,13 +355,13 @@ cdef int check_request(
     if out.db or out.flags & node_flags(out.kind):
         return Status.INVALID_REQUEST
     out.db = 0 if operation.argument > Argument.STEPS else db       # leases and revisions belong to no database
-    return check_command(operation, out, value_limit, needs)
+    return check_command(operation, out, value_limit, needs, max_steps)
 
 
 cdef int check_command(
         const Operation* operation, const Command* command, size_t value_limit, Requirements* needs,
+        int64_t max_steps=INT64_MAX,
 ) noexcept:
-    cdef Write outermost
     cdef int status
     needs.log, needs.time, needs.writes = True, bool(command.lease & TTL_FLAG), 0
     needs.version, needs.last_db = required_version(operation, command), command.db
@@ -442,16 +379,18 @@ cdef int check_command(
         return check_lease(operation, command)
     if command.flags & CommandFlag.WITH_LEASE:
         return Status.INVALID_REQUEST
-    STATE.count = STATE.bucket_count = STATE.overlap_checks = STATE.steps = STATE.transactions = 0
+    STATE.steps = STATE.transactions = 0
     STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
-    STATE.etcd_rules = STATE.adds_data = False
+    STATE.etcd_rules = STATE.adds_data = STATE.names_databases = False
+    STATE.max_steps = max_steps
     STATE.value_limit = value_limit
     STATE.version, STATE.last_db = needs.version, command.db
-    outermost.depth, outermost.db = 0, command.db
-    status = check_steps(command.value, command.value_len, &outermost)
-    release_writes()
+    status = check_steps(command.value, command.value_len, command.db, 0)
+    if status == Status.OK:
+        status = check_writes()
     needs.time, needs.lease, needs.space = STATE.needs_time, STATE.names_lease, STATE.adds_data
-    needs.version, needs.last_db, needs.writes = STATE.version, STATE.last_db, STATE.count
+    needs.version, needs.last_db, needs.writes = STATE.version, STATE.last_db, STATE.writes.count
+    clear_writes(&STATE.writes)
     needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking
     return Status.INVALID_DATABASE if status == Status.OK and needs.last_db == PRIVATE_DB else status
 
@@ -491,7 +430,7 @@ cdef size_t longest_value(const Operation* operation, const uint8_t* body, size_
     if operation.argument != Argument.STEPS:
         return command.value_len - (4 if operation.argument == Argument.SUFFIX else 0)
     cursor_init(&cursor, command.value, command.value_len)
-    if depth == MAX_DEPTH or read_txn_header(&cursor, &txn_header) < 0:        # validation has stopped at the value
+    if depth == MAX_LEVELS or read_txn_header(&cursor, &txn_header) < 0:        # validation has stopped at the value
         return 0
     for _ in range(txn_header.compares):
         if read_compare(&cursor, 0, &compare) < 0:

@@ -21,8 +21,8 @@ from libc.string cimport memcmp
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, CompareTarget, FrameFlag, Kind, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN,
-    MAX_NESTED_TXNS, MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation,
-    ScanFlag, Status, TXN_ETCD_RULES,
+    MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation, ScanFlag, Status,
+    TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end, to_user
@@ -50,6 +50,8 @@ from fastkv._core.state.store.store_lookup import Span, WouldBlock
 cdef enum:
     MAX_QUEUED_SPANS = 256          # each check walks a chunk; further ranges are fetched one at a time
     UNLIMITED = 0x7FFF_FFFF
+    NESTED_TXN_BYTES = 20           # at least: the headers of its step, its command and itself
+    SHORT_PATH = 4096
 
 
 cdef bytes internal_start(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
@@ -88,7 +90,9 @@ def read_txn(Keyspace keys not None, bytes steps not None, bint blocking=True, u
 
 cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* result) except -1:
     cdef TxnUsage usage = new_usage()
-    cdef uint8_t[MAX_NESTED_TXNS + 1] path
+    cdef uint8_t[SHORT_PATH] short_path
+    cdef uint8_t* path = short_path
+    cdef bytearray long_path
     cdef int status = Status.OK
     cdef Cursor cursor
     cdef TxnHeader txn_header
@@ -102,9 +106,12 @@ cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* r
     out.clear()
     try:
         if txn_header.flags & TXN_ETCD_RULES:
-            usage.path = &path[0]
+            if txn.value_len // NESTED_TXN_BYTES >= SHORT_PATH:
+                long_path = bytearray(txn.value_len // NESTED_TXN_BYTES + 1)
+                path = long_path
+            usage.path = path
             status = choose_path(keys, txn, &usage)
-            usage.path = &path[0]
+            usage.path = path
         if status == Status.OK:
             status = run_steps(keys, txn, out, &usage)
     except WouldBlock:                   # retried from the start once its records are in memory

@@ -12,9 +12,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv._core.codes import MAX_TXN_RESULT_BYTES, Status
+from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code
 from fastkv._core.grpc.kv import InnerCall
+from fastkv._core.limits import Limit, refusal
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.errors import Error
@@ -24,7 +25,6 @@ from fastkv.service.slices import pause
 
 log = logging.getLogger(__name__)
 
-MAX_HELD_BYTES = 128 << 20
 SMALL_RESULT_BYTES = 4096
 """Results up to this size are exempt from the limits on memory."""
 
@@ -38,7 +38,7 @@ class _FailedError(Exception):
 
 @dataclass(slots=True)
 class HeldResults:
-    """The size of the results that a node's unfinished transactions hold. Beyond MAX_HELD_BYTES, more are dropped."""
+    """The size of the results that a node's unfinished transactions hold, up to `limits.etcd_range_bytes`."""
 
     nbytes: int = 0
 
@@ -58,18 +58,20 @@ class _Transaction:
         self._selections: dict[Path, Any] = {}
         self._past: dict[Path, bytes] = {}
         self._past_bytes = 0
+        self._limit_bytes = context.service.config.limits.etcd_range_bytes
+        self._is_confirmed = False  # whether a read round has shown that this node is up to date
         self._errors: dict[Path, Error] = {}  # of the branches that must not be taken
         self._removed: list[Any] = []  # their operations
 
     async def run(self, request: Any) -> None:
         try:
-            await self._simplify(request, ())
+            _, has_writes = await self._simplify(request, ())
             if self._removed:  # check them for duplicate keys and permissions first, in a branch that is never taken
                 await self._execute(pb.TxnRequest(failure=request.success))
                 await self._execute(pb.TxnRequest(failure=request.failure))
             for operations in self._removed:
                 del operations[:]
-            if any(map(_writes, [*request.success, *request.failure])):
+            if has_writes:
                 self._drop_status = Status.OUTCOME_UNKNOWN
             response = await self._execute(request)
             await self._complete(response, ())
@@ -94,7 +96,7 @@ class _Transaction:
         results: asyncio.Queue[tuple[int, str, bytes]] = asyncio.Queue()
 
         def done(code: int, text: str, response: bytes) -> None:
-            if len(response) > SMALL_RESULT_BYTES and self._held.nbytes > MAX_HELD_BYTES:
+            if len(response) > SMALL_RESULT_BYTES and self._held.nbytes > self._limit_bytes:
                 (code, text), response = errors.error_of(self._drop_status), b""
             self._held.nbytes += len(response)
             self._held_bytes += len(response)
@@ -110,30 +112,37 @@ class _Transaction:
             raise _FailedError(code, text)
         return response
 
-    async def _simplify(self, txn: Any, parent: Path) -> Error | None:
-        """Make all Range operations plain. Return the error of an unavailable revision, if some branch has one.
+    async def _simplify(self, txn: Any, parent: Path) -> tuple[Error | None, bool]:
+        """Make all Range operations plain. Return the error of an unavailable revision, if any, and whether it writes.
 
         Only a branch that is taken may fail, and then nothing may be written. So such a branch is emptied before
         execution, and `_complete` reports the error. That includes enclosing branches that have writes of their own.
         """
-        found = None
-        for succeeded, operations in ((True, txn.success), (False, txn.failure)):
-            branch = (*parent, succeeded)
-            writers = {index for index, operation in enumerate(operations) if _writes(operation)}
-            for index, operation in enumerate(operations):
-                await pause()
-                is_nested = operation.HasField("request_txn")
-                if is_nested:
-                    error = await self._simplify(operation.request_txn, (*branch, index))
-                elif operation.HasField("request_range"):
-                    error = await self._simplify_range(operation.request_range, (*branch, index))
-                else:
-                    continue
-                found = found or error
-                if error and (not is_nested or writers - {index}):
-                    self._errors.setdefault(branch, error)
-                    self._removed.append(operations)
-        return found
+        success_error, success_writes = await self._simplify_branch(txn.success, (*parent, True))
+        failure_error, failure_writes = await self._simplify_branch(txn.failure, (*parent, False))
+        return success_error or failure_error, success_writes or failure_writes
+
+    async def _simplify_branch(self, operations: Any, branch: Path) -> tuple[Error | None, bool]:
+        writers = 0
+        failed: list[tuple[Error, bool, bool]] = []
+        for index, operation in enumerate(operations):
+            await pause()
+            error = None
+            is_nested = operation.HasField("request_txn")
+            writes = not operation.HasField("request_range")
+            if is_nested:
+                error, writes = await self._simplify(operation.request_txn, (*branch, index))
+            elif not writes:
+                error = await self._simplify_range(operation.request_range, (*branch, index))
+            writers += writes
+            if error is not None:
+                failed.append((error, is_nested, writes))
+        for error, is_nested, writes in failed:
+            if not is_nested or writers > writes:       # another operation writes
+                self._errors[branch] = error
+                self._removed.append(operations)
+                break
+        return failed[0][0] if failed else None, writers > 0
 
     async def _simplify_range(self, request: Any, path: Path) -> Error | None:
         if (error := check_range(request)) is not None:
@@ -152,7 +161,8 @@ class _Transaction:
             return None
         request.range_end = original.key if original.range_end and original.key != b"\0" else b""
         request.count_only = True  # of at most one key: only the header is used
-        original.serializable = False
+        original.serializable = self._is_confirmed
+        self._is_confirmed = True
         try:
             response = await self._ask(lambda inner: serve_range(self._context, inner, original))
         except _FailedError as failed:
@@ -160,8 +170,9 @@ class _Transaction:
                 return Error(*failed.args)
             raise
         self._past_bytes += len(response)
-        if self._past_bytes > MAX_TXN_RESULT_BYTES:
-            raise _FailedError(*errors.error_of(Status.TRANSACTION_TOO_LARGE))
+        if self._past_bytes > self._limit_bytes:
+            text = refusal(Limit.RANGE_SIZE, self._past_bytes, self._limit_bytes).decode()
+            raise _FailedError(Code.RESOURCE_EXHAUSTED, f"fastkv: {text}")
         self._past[path] = response
         return None
 
@@ -189,9 +200,3 @@ def _needs_all_keys(request: Any) -> bool:
         request.sort_target, request.min_mod_revision, request.max_mod_revision, request.min_create_revision,
         request.max_create_revision,
     ))  # fmt: skip
-
-
-def _writes(operation: Any) -> bool:
-    if operation.HasField("request_txn"):
-        return any(map(_writes, [*operation.request_txn.success, *operation.request_txn.failure]))
-    return not operation.HasField("request_range")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain
 
 from fastkv._core.codes import Status
+from fastkv._core.log.txn_codec import step_limit
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.ownership import require_slot
@@ -41,7 +42,8 @@ def _guarded(request: Request, work: Incremental[None]) -> Incremental[None]:
 
 
 def _submit(context: Context, request: Request, db: int) -> Incremental[None]:
-    document = yield from parse_body(parse_json(request.body), context.limits.value_bytes)
+    max_steps = step_limit(context.limits.request_memory_bytes)
+    document = yield from parse_body(parse_json(request.body), context.limits.value_bytes, max_steps)
     if context.service.shards.topology.others and (keys := _first_keys(document)) is not None:
         require_slot(context, *keys)
 

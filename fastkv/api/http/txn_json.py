@@ -13,6 +13,9 @@ from fastkv.service.results import GetResult, Page, TxnResult, WriteResult
 from fastkv.wire.requests import Incremental, complete
 from fastkv.wire.transaction_json import Document, DocumentError, Operation, parse_incrementally
 
+SEARCHED_PAIRS = 16
+"""For each write. Many writes of one key in opposite branches would otherwise take quadratic time."""
+
 Path = tuple[tuple[int, str], ...]
 """The enclosing transactions of a step, outermost first: the `id` of each, and the branch that contains the step."""
 
@@ -31,10 +34,10 @@ def parse(document: object, value_limit_bytes: int) -> Document:
     return complete(parse_body(document, value_limit_bytes))
 
 
-def parse_body(document: object, value_limit_bytes: int) -> Incremental[Document]:
+def parse_body(document: object, value_limit_bytes: int, max_steps: int | None = None) -> Incremental[Document]:
     """Parse as `parse` does, yielding after each comparison and step."""
     try:
-        return (yield from parse_incrementally(document, value_limit_bytes))
+        return (yield from parse_incrementally(document, value_limit_bytes, max_steps))
     except DocumentError as error:
         raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
 
@@ -87,21 +90,23 @@ def _write_json(operation: Operation, result: WriteResult, server: ServerContext
 
 
 def written_twice(document: Document) -> Incremental[str]:
-    """Return the locations of two steps that may both execute and write the same key; empty if there are none."""
+    """Return the locations of two steps that may both execute and write the same key, if they are easy to find."""
     writes = []
     for write in _writes(document, ()):
         writes.append(write)
         yield
     writes.sort(key=lambda write: write.start)
+    pairs_left = SEARCHED_PAIRS * len(writes)
     for number, one in enumerate(writes):
-        for later in range(number + 1, len(writes)):
+        for later in range(number + 1, min(len(writes), number + 1 + pairs_left)):
             other = writes[later]
+            pairs_left -= 1
             yield
             if one.start != other.start and (one.end is None or (one.end and other.start >= one.end)):
                 break
             if not _mutually_exclusive(one.path, other.path):
                 return " and ".join(sorted((one.location, other.location)))
-    return ""
+    return "two steps"
 
 
 def _writes(document: Document, outside: Path) -> Iterator[Write]:

@@ -59,15 +59,17 @@ def test_an_unavailable_revision_fails_only_its_branch_and_writes_nothing(etcd):
 
 
 def test_limits_are_refused_without_writing(etcd):
-    puts = [put(b"limit/%d" % number) for number in range(129)]
-    assert outcome(etcd, "KV/Txn", pb.TxnRequest(success=puts)) == errors.TOO_MANY_OPERATIONS
-    nested = pb.RequestOp(request_txn=pb.TxnRequest(success=puts[:128]))
-    assert outcome(etcd, "KV/Txn", pb.TxnRequest(success=[nested])) == errors.TOO_MANY_OPERATIONS
     assert outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/", value=bytes(5 << 20))) == errors.REQUEST_TOO_LARGE
     assert outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/", lease=1000 - (1 << 63))) == errors.LEASE_NOT_FOUND
     assert "key too large" in outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/" + bytes(1 << 16)))[1]
     assert etcd.call("KV/Range", key=b"limit/", range_end=b"limit0").count == 0
-    assert len(etcd.call("KV/Txn", success=puts[:128]).responses) == 128
+
+
+def test_a_txn_may_have_more_operations_than_etcd_allows_by_default(etcd):
+    keys = [b"many/%d" % number for number in range(1280)]
+    response = etcd.call("KV/Txn", compare=[{"key": key, "version": 0} for key in keys], success=list(map(put, keys)))
+    assert (response.succeeded, len(response.responses)) == (True, len(keys))
+    assert etcd.call("KV/Range", key=b"many/", range_end=b"many0", count_only=True).count == len(keys)
 
 
 def test_a_large_value_is_returned_at_every_level(etcd):

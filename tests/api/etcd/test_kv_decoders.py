@@ -9,6 +9,7 @@ from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from fastkv._core.grpc.kv_requests import InvalidRequest, Method, Problem, Translator
+from fastkv._core.log.txn_codec import MAX_LEVELS
 from fastkv.api.etcd.schema import pb
 from tests.api.etcd.kv_requests import Requests
 
@@ -17,9 +18,9 @@ UNKNOWN_FIELDS = bytes.fromhex("f80105 f9010102030405060708 fa0102ffff fb01 f801
 """Field 31 as a varint, 8 bytes, a string, a group and 4 bytes."""
 
 
-def translate(method, message):
+def translate(method, message, memory_bytes=1 << 30):
     try:
-        return Translator().translated(method, message)
+        return Translator().translated(method, message, memory_bytes)
     except InvalidRequest as invalid:
         return invalid.args[0]
 
@@ -93,13 +94,16 @@ def test_an_operation_cannot_hide_a_request_from_validation():
 def test_nesting_is_bounded():
     message = pb.TxnRequest(compare=[pb.Compare(key=b"k")]).SerializeToString()
     for depth in range(1, 2000):
-        assert (translate(Method.TXN_OP, message) == Problem.TOO_COMPLEX) == (depth > 4)
+        assert (translate(Method.TXN_OP, message) == Problem.TOO_COMPLEX) == (depth > MAX_LEVELS)
         message = field(2, field(4, message))
     assert translate(Method.PUT_OP, b"\x0b" * 100_000 + b"\x0c" * 100_000) == Problem.MALFORMED
 
 
-def test_the_number_of_steps_is_bounded():
+def test_the_number_of_steps_follows_the_memory():
     txn = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))] * 40)
     for _ in range(2):
         txn = pb.TxnRequest(success=[pb.RequestOp(request_txn=txn)] * 40)
-    assert translate(Method.TXN_OP, txn.SerializeToString()) == Problem.TOO_COMPLEX
+    message = txn.SerializeToString()
+    memory_bytes = 256 * (40 + 40**2 + 40**3)
+    assert isinstance(translate(Method.TXN_OP, message, memory_bytes), tuple)
+    assert translate(Method.TXN_OP, message, memory_bytes - 1) == Problem.TOO_MANY_OPERATIONS

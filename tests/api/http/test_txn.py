@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from fastkv._core.log.txn_codec import MAX_LEVELS
 from tests.api.http.harness import Answer, HttpApi
 
 
@@ -98,7 +99,7 @@ def test_conditions(api: HttpApi, required: dict[str, Any], holds: bool) -> None
         ({"then": [{"incr": {"key": "a", "by": 1 << 63}}]}, "INVALID_PARAMETER", "then[0].incr: by must be an integer"),
         ({"then": [{"delete": {"prefix": ""}}]}, "INVALID_PARAMETER", "prefix must not be empty"),
         ({"then": [{"txn": {"then": [{"get": 1}]}}]}, "INVALID_PARAMETER", "then[0].txn.then[0].get: expected an"),
-        ({"then": [0] * 2_000_001}, "TRANSACTION_TOO_LARGE", "then: a transaction may have at most 2000000"),
+        ({"then": [0] * 4_194_305}, "TRANSACTION_TOO_LARGE", "then: a transaction may have at most "),
         (
             {"then": [{"delete": "a/1"}, {"txn": {"else": [{"delete": {"prefix": "a/"}}]}}]},
             "WRITTEN_TWICE",
@@ -122,9 +123,10 @@ def test_opposite_branches_may_write_the_same_key(api: HttpApi) -> None:
 
 def test_transaction_size_is_limited(api: HttpApi) -> None:
     document: Any = {}
-    for _ in range(5):
+    for _ in range(MAX_LEVELS - 1):
         document = {"then": [{"txn": document}]}
-    assert ask(api, document).json["code"] == "TRANSACTION_TOO_LARGE"
+    assert ask(api, document).status == 200
+    assert ask(api, {"then": [{"txn": document}]}).json["code"] == "TRANSACTION_TOO_LARGE"
     assert api.request("POST", "/txn", '{"then":[{"txn":' * 100_000).json["code"] == "INVALID_JSON"
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
+from fastkv._core.log.txn_codec import MAX_LEVELS
 from tests.core.tables import apply, checked
 from tests.core.transactions import (
     KEYS,
@@ -62,12 +63,11 @@ def test_no_key_is_written_twice(steps: list[Step], refused: bool) -> None:
 
 def test_transactions_that_can_never_succeed_are_rejected_before_the_log() -> None:
     deep = [get(b"a")]
-    for _ in range(3):
+    for _ in range(MAX_LEVELS - 1):
         deep = [within([], deep)]
     refused = {
         "too deep": (transaction([], [within([], deep)]), Status.TRANSACTION_TOO_LARGE),
-        "too many": (wide(0, 31, 0, 0), Status.TRANSACTION_TOO_LARGE),
-        "too many nested": (transaction([], [within([], [])] * 25_001), Status.TRANSACTION_TOO_LARGE),
+        "missing steps": (wide(0, 31, 0, 0), Status.INVALID_REQUEST),
         "a count that overflows": (wide(0, 0x8000, 0, 0), Status.INVALID_REQUEST),
         "a reserved field": (wide(0, 0, 0, 1), Status.INVALID_REQUEST),
         "a long value": (transaction([], [do(Opcode.PUT, b"a", bytes(101))]), Status.VALUE_TOO_LARGE),

@@ -16,8 +16,8 @@ def test_a_transaction_writes_each_of_many_keys_once() -> None:
     assert checked(transaction([], KEYS[:2])) == Status.OK, "nothing remains of the earlier transactions"
 
 
-def test_the_product_of_ranges_and_writes_is_limited() -> None:
+def test_ranges_are_checked_against_many_writes() -> None:
     assert checked(transaction([], [*RANGES[:4], *KEYS, *RANGES[4:8]])) == Status.OK
     assert checked(transaction([], [RANGES[0], *KEYS, do(Opcode.PUT, b"x00")])) == Status.WRITTEN_TWICE
     for steps in ([*KEYS, *RANGES], [*RANGES, *KEYS]):
-        assert checked(transaction([], steps)) == Status.TRANSACTION_TOO_LARGE
+        assert checked(transaction([], steps)) == Status.OK

@@ -1,0 +1,123 @@
+"""The search for writes of the same key, against comparing all pairs; and the limits of each protocol version."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import combinations
+from random import Random
+
+import pytest
+
+from fastkv._core.codes import Status
+from fastkv._core.limits import RequestLimits
+from fastkv._core.log import txn_codec
+from fastkv._core.log.txn_codec import LARGE_TXN_MIN_VERSION, MAX_LEVELS, STEPS_PER_RANGE, step_limit
+from fastkv.service.results import TxnResult
+from fastkv.wire import transaction_json
+from fastkv.wire.requests import Delete, DeleteRange, Get, Put, Txn
+from tests.core.serving_table import Node
+
+KEYS = [b"a", b"a\0", b"aa", b"b", b"c", b"d", b"e", b"f"]
+
+
+def random_step(random, depth):
+    kind = random.random()
+    key = random.choice(KEYS)
+    db = random.choice((0, 0, 1))
+    if kind < 0.35 and depth:
+        return Txn((), random_branch(random, depth - 1), random_branch(random, depth - 1))
+    if kind < 0.55:
+        return DeleteRange(key, random.choice([b"", *KEYS]), db=db)
+    return Delete(key, db=db) if kind < 0.7 else Put(key, b"", db=db)
+
+
+def random_branch(random, depth):
+    return [random_step(random, depth) for _ in range(random.choice((0, 1, 1, 2, 2, 3)))]
+
+
+def writes_of(txn, outside):
+    """Yield each write with the branch that it takes in each enclosing transaction."""
+    for is_then, steps in ((True, txn.then), (False, txn.otherwise)):
+        path = outside | {id(txn): is_then}
+        for step in steps:
+            if isinstance(step, Txn):
+                yield from writes_of(step, path)
+            else:
+                yield step, path
+
+
+def keys_of(step):
+    if isinstance(step, DeleteRange):
+        return {(step.db, key) for key in KEYS if step.start <= key and (not step.end or key < step.end)}
+    return {(step.db, step.key)}
+
+
+def has_conflict(txn):
+    for (one, one_path), (other, other_path) in combinations(writes_of(txn, {}), 2):
+        is_exclusive = any(other_path.get(name, branch) != branch for name, branch in one_path.items())
+        may_overlap = txn.etcd_rules and not isinstance(one, Put) and not isinstance(other, Put)
+        if keys_of(one) & keys_of(other) and not is_exclusive and not may_overlap:
+            return True
+    return False
+
+
+@pytest.mark.parametrize("etcd_rules", [False, True])
+def test_exactly_the_conflicting_transactions_are_refused(etcd_rules):
+    random = Random(93)
+    node = Node(LARGE_TXN_MIN_VERSION)
+    outcomes = Counter()
+    for _ in range(1000):
+        txn = Txn((), random_branch(random, 5), random_branch(random, 5), etcd_rules=etcd_rules)
+        result = node.do(txn)
+        assert result == Status.WRITTEN_TWICE if has_conflict(txn) else isinstance(result, TxnResult), txn
+        outcomes[result == Status.WRITTEN_TWICE] += 1
+    assert min(outcomes.values()) > 100
+
+
+def nested(levels):
+    steps = [Put(b"deep", b"v")]
+    for _ in range(levels - 1):
+        steps = [Txn((), steps)]
+    return steps
+
+
+def ranges(count):
+    return [DeleteRange(b"%06d" % number, b"%06d/" % number) for number in range(count)]
+
+
+BEYOND_RELEASE_0_5 = {
+    "levels": lambda: Txn((), nested(MAX_LEVELS)),
+    "nested transactions": lambda: Txn((), (), [Txn()] * 25_001, etcd_rules=True),
+    "ranges": lambda: Txn((), ranges(2897)),
+    "repeated deletes": lambda: Txn((), [Delete(b"k")] * 2897, etcd_rules=True),
+    "an empty range in another": lambda: Txn((), [DeleteRange(b"a", b"c"), DeleteRange(b"b", b"b")]),
+}
+
+
+@pytest.mark.parametrize("kind", BEYOND_RELEASE_0_5)
+def test_what_an_older_node_refuses_waits_for_the_upgrade(kind):
+    txn = BEYOND_RELEASE_0_5[kind]()
+    assert Node(LARGE_TXN_MIN_VERSION - 1).do(txn) == Status.UNSUPPORTED
+    assert Node(LARGE_TXN_MIN_VERSION).do(txn).succeeded
+
+
+def test_what_an_older_node_accepts_needs_no_upgrade():
+    for steps in (nested(4), ranges(2896)):
+        assert Node(LARGE_TXN_MIN_VERSION - 1).do(Txn((), steps)).succeeded
+
+
+def test_the_levels_are_limited():
+    assert transaction_json.MAX_LEVELS == txn_codec.MAX_LEVELS
+    assert Node(LARGE_TXN_MIN_VERSION).do(Txn((), nested(MAX_LEVELS + 1))) == Status.TRANSACTION_TOO_LARGE
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["steps", "ranges"])
+def test_the_steps_and_ranges_follow_the_memory_of_a_request(kind):
+    old_limit = step_limit(1 << 20)
+    steps = [Get(b"k")] * (old_limit + 1) if kind == "steps" else ranges(old_limit // STEPS_PER_RANGE + 1)
+    node = Node(LARGE_TXN_MIN_VERSION)
+    node.table.set_limits(RequestLimits(memory_bytes=256 << 20))
+    assert node.do(Txn((), (), steps)) == Status.TRANSACTION_TOO_LARGE
+    node.table.set_limits(RequestLimits())
+    assert node.do(Txn((), (), steps)).succeeded
