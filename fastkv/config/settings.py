@@ -432,6 +432,10 @@ class Limits:
     hello_bytes: int = integer(
         4096, "bytes", 512, 64 * KIB, "The maximum size of a frame before the handshake is complete."
     )
+    header_bytes: int = integer(
+        1 * MIB, "bytes", 16 * KIB, 16 * MIB,
+        "The maximum size of an HTTP request's URL and headers, and of a gRPC call's metadata.",
+    )
     http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 768 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
         16_384, "connections", 8, MAX_COUNT,

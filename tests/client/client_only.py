@@ -10,7 +10,7 @@ from pathlib import Path
 
 import fastkv
 
-SERVER_PACKAGES = ["uvloop", "lmdb", "httptools", "lupa", "prometheus_client", "argon2", "orjson"]
+SERVER_PACKAGES = ["uvloop", "lmdb", "httptools", "lupa", "prometheus_client", "argon2", "orjson", "websockets"]
 COMMAND_PACKAGES = ["click", "yaml", "rich", "cryptography"]
 
 _NOT_ON_MACOS = (

@@ -54,7 +54,7 @@ def grpc(server: Server) -> GrpcConnection:
     endpoint.handlers[b"/range"] = RangeHandler(PROBLEMS, lambda call, _: call.finish())
     owner = mock.Mock(
         input_limit_bytes=1 << 20, receive_budget=server.receive_budget, http_handler=Handler(),
-        unknown_method=Call.finish,
+        unknown_method=Call.finish, stream_limit=2048, header_limit_bytes=16 << 10,
     )  # fmt: skip
     connection = GrpcConnection(endpoint, owner, output_limit_bytes=1 << 20)
     connection.trust(UNRESTRICTED)

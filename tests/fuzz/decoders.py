@@ -33,7 +33,7 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.system_records import load_system_state
-from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
+from fastkv.api.etcd.json_codec import WINDOW_CHARS, encode_message, read_messages
 from fastkv.api.etcd.schema import pb
 from fastkv.api.http import params
 from fastkv.api.http.body_parser import parse_json
@@ -91,8 +91,8 @@ def etcd_transaction() -> bytes:
 
 
 def read_etcd_json(data: bytes) -> None:
-    for document in split_documents(data):
-        list(fill_message(pb.TxnRequest(), document))
+    for body in (data, data.replace(b":", b":" + b" " * WINDOW_CHARS)):       # the second is read in parts
+        list(read_messages(body, pb.TxnRequest, 1 << 20))
 
 
 # -- operations, in the log and in requests --------------------------------------------------------------------------
@@ -277,7 +277,9 @@ else  get stock:7
 
 def read_http(data: bytes) -> None:
     """Parse HTTP requests in chunks whose length is given by the first byte."""
-    reader = RequestParser(body_limit_bytes=1000, value_limit_bytes=500, budget=BodyBudget(10_000))
+    reader = RequestParser(
+        body_limit_bytes=1000, value_limit_bytes=500, head_limit_bytes=16 << 10, budget=BodyBudget(10_000)
+    )
     step = max(1, data[0]) if data else 1
     for at in range(1, len(data), step):
         reader.feed(data[at : at + step])

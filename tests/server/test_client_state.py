@@ -178,7 +178,8 @@ FIELDS = {
     BinaryServer: "_backups _config _directory _disk _disks _encryption _hello_timers _http_requests _identities "
     "_limit _node _on_peer _range_deletions _redis _restored _server _service _watches connections peer_bytes "
     "peer_frame receive_budget trial_requests",
-    HttpProtocol: "_output _parser _queue _reservation _reserved _transport caller network probes_only server since",
+    HttpProtocol: "_output _parser _queue _receiver _reservation _reserved _transport caller network probes_only "
+    "server since",
     WatchStream: "_context _detached _history _loop _progress_revision _progress_timer _registry _requests _service "
     "_shared _watches call encode limit_bytes memory_bytes",
 }

@@ -6,8 +6,6 @@ from fastkv._core.frontend.base_connection import BaseConnection
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.grpc.call import Call, Endpoint
 
-MAX_STREAMS: int
-MAX_METADATA_BYTES: int
 MAX_UNTRUSTED_BYTES: int
 
 class GrpcCall(Call):

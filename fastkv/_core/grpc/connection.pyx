@@ -41,12 +41,11 @@ from fastkv._core.grpc.nghttp2 cimport (
 log = logging.getLogger(__name__)
 
 cpdef enum:
-    MAX_STREAMS = 2048
-    MAX_METADATA_BYTES = 16 << 10       # of one call's request headers
     MAX_UNTRUSTED_BYTES = 64 << 10      # of the open calls of a connection that is not trusted
 
 cdef enum:
-    STALL_TIMEOUT_MS = 30_000           # to send the rest of a request
+    STALL_TIMEOUT_MS = 30_000           # to send the next PROGRESS_BYTES of a request
+    PROGRESS_BYTES = 1 << 20
     SMALL_REQUEST_BYTES = 1024          # always accepted, so that large ones cannot crowd them out
     CALL_BYTES = 512                    # about what an open call costs without its metadata and messages
     MAX_PATH_BYTES = 1024
@@ -98,7 +97,7 @@ cdef class GrpcCall(Call):
     cdef readonly bytes origin
     cdef Py_ssize_t metadata_bytes
     cdef uint64_t deadline_ms           # on the monotonic clock; 0 if the client set no timeout
-    cdef uint64_t incomplete_since_ms   # when a request message was first seen to be incomplete; 0 if none is
+    cdef uint64_t incomplete_since_ms   # since when a request message has made no progress; 0 if none is incomplete
     cdef bint is_grpc                   # the content type is gRPC's
     cdef bint is_gzip                   # the encoding of compressed messages
     cdef bint is_pausable               # it produces more output only once the client has read the last
@@ -291,11 +290,11 @@ cdef class GrpcCall(Call):
         elif equals(name, name_bytes, b"hasleader") or equals(name, name_bytes, b"grpc-metadata-hasleader"):
             self.requires_leader = equals(value, nbytes, b"true")
         elif equals(name, name_bytes, b"token") or equals(name, name_bytes, b"authorization"):
-            if self.metadata_bytes <= MAX_METADATA_BYTES:
+            if self.metadata_bytes <= self.connection.header_limit_bytes:
                 self.token = self.connection.last_token = share(self.connection.last_token, value, nbytes)
         elif equals(name, name_bytes, b"grpc-encoding"):
             self.is_gzip = equals(value, nbytes, b"gzip")
-        elif self.metadata_bytes > MAX_METADATA_BYTES:
+        elif self.metadata_bytes > self.connection.header_limit_bytes:
             return 0
         elif equals(name, name_bytes, b":authority"):
             self.authority = self.connection.last_authority = share(self.connection.last_authority, value, nbytes)
@@ -319,6 +318,8 @@ cdef class GrpcCall(Call):
             return 0
         if self.input is None:
             self.input = WriteBuffer.__new__(WriteBuffer)
+        if total // PROGRESS_BYTES > (total - nbytes) // PROGRESS_BYTES:
+            self.incomplete_since_ms = 0
         self.endpoint.buffered_bytes += nbytes
         return self.input.put(data, nbytes)
 
@@ -533,7 +534,8 @@ cdef class GrpcConnection(BaseConnection):
     * `unknown_method(call)`: the owner finishes the call;
     * `http_handler`, for plain HTTP requests, and `open_http(connection, call)`: the owner calls `authenticated`;
     * `write_http_error(call, code, text)`: the owner sends the response of a plain request that has failed here;
-    * `receive_budget`, and `input_limit_bytes` for the requests of all connections that are not dispatched yet.
+    * `receive_budget`, and `input_limit_bytes` for the requests of all connections that are not dispatched yet;
+    * `stream_limit` for the concurrent calls of a connection, and `header_limit_bytes` for the metadata of a call.
 
     Raises OSError if libnghttp2 is not installed.
     """
@@ -551,8 +553,9 @@ cdef class GrpcConnection(BaseConnection):
     cdef list ready                     # the calls that must `advance`
     cdef dict blocked                   # by stream ID: the calls that wait until the client has read more
     cdef Py_ssize_t output_bytes        # of the messages that are queued in calls
-    cdef Py_ssize_t input_limit_bytes
     cdef Py_ssize_t pausable_bytes      # the part of them that belongs to pausable calls
+    cdef Py_ssize_t input_limit_bytes
+    cdef Py_ssize_t header_limit_bytes
     cdef uint64_t stalled_since_ms      # when the client was first seen to read none of a large backlog; or 0
     cdef Py_ssize_t messages_left       # in this turn
     cdef Py_ssize_t bytes_left
@@ -565,6 +568,7 @@ cdef class GrpcConnection(BaseConnection):
     def __init__(self, Endpoint endpoint not None, owner, *, Py_ssize_t output_limit_bytes, double output_timeout_s=30):
         BaseConnection.__init__(self, endpoint.outbox, output_limit_bytes, output_timeout_s)
         self.endpoint, self.owner, self.input_limit_bytes = endpoint, owner, owner.input_limit_bytes
+        self.header_limit_bytes = owner.header_limit_bytes
         self.callers, self.calls, self.blocked, self.ready = {}, {}, {}, []
         set_up_library()
 
@@ -576,8 +580,8 @@ cdef class GrpcConnection(BaseConnection):
 
     def connection_made(self, transport):
         cdef Setting[2] settings
-        settings[0] = Setting(SETTING_MAX_STREAMS, MAX_STREAMS)
-        settings[1] = Setting(SETTING_MAX_HEADER_BYTES, MAX_METADATA_BYTES)
+        settings[0] = Setting(SETTING_MAX_STREAMS, self.owner.stream_limit)
+        settings[1] = Setting(SETTING_MAX_HEADER_BYTES, <uint32_t>self.header_limit_bytes)
         self.open(transport)
         check(h2.session_server_new2(&self.session, callbacks, <void*>self, options))
         check(h2.submit_settings(self.session, 0, settings, 2))
@@ -723,8 +727,9 @@ cdef class GrpcConnection(BaseConnection):
         if not call.is_grpc:
             call.handler = self.owner.http_handler
         call.is_pausable = call.handler.streams_responses or not call.is_grpc
-        if call.metadata_bytes > MAX_METADATA_BYTES:
-            call.refuse(Code.RESOURCE_EXHAUSTED, f"fastkv: the request's metadata exceeds {MAX_METADATA_BYTES} bytes")
+        if call.metadata_bytes > self.header_limit_bytes:
+            text = f"fastkv: the request's metadata exceeds {self.header_limit_bytes} bytes (limits.header_bytes)"
+            call.refuse(Code.RESOURCE_EXHAUSTED, text)
         elif not call.is_grpc:
             call.is_authenticating = True
             self.owner.open_http(self, call)

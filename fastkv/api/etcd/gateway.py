@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from weakref import WeakSet
 
 from fastkv._core.grpc.call import Call, Code, Handler
@@ -13,7 +14,8 @@ from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.http2_request import GatewayRequest, Http2Request
 from fastkv.api.etcd.json_call import HTTP_STATUSES, JsonCall, error_body
 from fastkv.api.etcd.metrics import UNCOUNTED
-from fastkv.api.etcd.schema import METHODS
+from fastkv.api.etcd.schema import METHODS, Method
+from fastkv.api.etcd.websocket import WebSocket, wants_websocket
 from fastkv.api.http.auth import AUTH_CHALLENGE
 from fastkv.api.http.protocol import HttpProtocol
 from fastkv.api.http.request import SERIAL_OP, Request
@@ -114,15 +116,22 @@ class Gateway(HttpServer):
             error = unimplemented.error_for(path)
             request.respond(HTTP_STATUSES[error.code], error_body(*error))
             return
-        _require_method(request, b"POST")
         if b"origin" in request.headers:
             reject_cross_origin(request.headers)
+        if isinstance(request, Request) and wants_websocket(request):
+            _require_method(request, b"GET")
+            WebSocket(request, method, partial(self._start_call, method)).accept()
+        else:
+            _require_method(request, b"POST")
+            self._start_call(method, request)
+
+    def _start_call(self, method: Method, request: GatewayRequest | WebSocket) -> None:
         endpoint = self._etcd.endpoint
         if (handler := endpoint.handlers.get(method.path.encode())) is None:
             error = unimplemented.error_for(method.path)
             request.respond(HTTP_STATUSES[error.code], error_body(*error))
             return
-        call = JsonCall(endpoint, handler, method, request, lambda: self._is_stopping)
+        call = JsonCall(endpoint, handler, method, request, lambda: self._is_stopping, self.limits.request_memory_bytes)
         if method.streams_responses:
             self.streams.add(call)
         service, connection = self._etcd.service, request.connection
@@ -131,7 +140,10 @@ class Gateway(HttpServer):
             address = service.addresses.of(connection.network)
             if not call.admit(caller, address):
                 return
-            if (caller is ANONYMOUS or caller in auth.REJECTIONS) and len(request.body) > MAX_UNTRUSTED_BYTES:
+            is_trusted = caller is not ANONYMOUS and caller not in auth.REJECTIONS
+            if isinstance(request, WebSocket) and not is_trusted:
+                request.limit_bytes = MAX_UNTRUSTED_BYTES
+            if not is_trusted and len(request.body) > MAX_UNTRUSTED_BYTES:
                 call.finish(*errors.REQUEST_TOO_LARGE)      # a login holds its password until that is checked
             else:
                 call.begin(address)

@@ -1,4 +1,4 @@
-"""A call of the JSON gateway: one HTTP request, whose body has the request messages."""
+"""A call of the JSON gateway: one HTTP request, whose body has the request messages, or one WebSocket."""
 
 from __future__ import annotations
 
@@ -6,14 +6,16 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
+from typing import Any
 
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import state_bytes
 from fastkv.api.etcd.http2_request import GatewayRequest
-from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
+from fastkv.api.etcd.json_codec import encode_message, read_messages
 from fastkv.api.etcd.schema import Method
+from fastkv.api.etcd.websocket import WebSocket
 from fastkv.api.http.responses import JSON, json_body
 from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.service.slices import is_over
@@ -54,14 +56,16 @@ class JsonCall(Call):
     """
 
     def __init__(
-        self, endpoint: Endpoint, handler: Handler, method: Method, request: GatewayRequest,
-        is_stopping: Callable[[], bool],
+        self, endpoint: Endpoint, handler: Handler, method: Method, request: GatewayRequest | WebSocket,
+        is_stopping: Callable[[], bool], memory_limit_bytes: int,
     ) -> None:  # fmt: skip
         super().__init__(endpoint, handler)
         self.requires_leader = request.headers.get(b"grpc-metadata-hasleader") == b"true"
         self._method = method
         self._request = request
         self._is_stopping = is_stopping
+        self._memory_limit_bytes = memory_limit_bytes
+        self._await_body = request.await_body if isinstance(request, WebSocket) else None
         self._input: Iterator[None] | None = None
         """The remaining work on the body."""
         self._messages: deque[bytes] = deque()
@@ -72,12 +76,14 @@ class JsonCall(Call):
         self._text = bytearray()
         """Its JSON so far, as far as that is not sent."""
         self._status: errors.Error | None = None
-        self._is_scheduled = self._is_throttled = False
+        self._is_scheduled = False
+        self._is_waiting = False
+        """Whether the next request message waits for a rate limit, or for the client."""
         request.long_lived = self
 
     def begin(self, address: RateLimiter | None) -> None:
         """Start passing the request messages to the handler. The call must have been admitted."""
-        self._input = self._read_body([each for each in (self.caller.rate_limiter, address) if each is not None])
+        self._input = self._read_requests([each for each in (self.caller.rate_limiter, address) if each is not None])
         self._continue_input()
 
     # -- called by the HTTP connection ---------------------------------------------------------------------------------
@@ -123,21 +129,23 @@ class JsonCall(Call):
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
-    def _read_body(self, limiters: list[RateLimiter]) -> Iterator[None]:
-        body, self._request.body = self._request.body, b""
+    def _read_requests(self, limiters: list[RateLimiter]) -> Iterator[None]:
         count = 0
-        for document in split_documents(body):
-            message = self._method.request()
-            yield from fill_message(message, document)
+        for message in self._decode_requests():
+            if message is None:
+                yield
+                continue
             encoded = message.SerializeToString()
+            del message
             if len(encoded) > self.endpoint.message_limit_bytes:
                 self.finish(*errors.REQUEST_TOO_LARGE)
                 return
             while count and not all(map(_allows_one, limiters)):        # `admit` has counted the first message
-                self._is_throttled = True
-                asyncio.get_running_loop().call_later(THROTTLE_S, self._end_throttling)
+                self._is_waiting = True
+                asyncio.get_running_loop().call_later(THROTTLE_S, self._end_waiting)
                 yield
             self.receive(encoded)
+            del encoded
             count += 1
             if not self._method.streams_requests:
                 return
@@ -150,14 +158,27 @@ class JsonCall(Call):
             self.on_half_close = None
             on_half_close()
 
-    def _end_throttling(self) -> None:
-        self._is_throttled = False
+    def _decode_requests(self) -> Iterator[Any]:
+        """Yield each request message of the body and of a WebSocket's further messages, and None after each step."""
+        request = self._request
+        while True:
+            messages = read_messages(request.body, self._method.request, self._memory_limit_bytes)
+            request.body = b""
+            yield from messages
+            if self._await_body is None:
+                return
+            self._is_waiting = True
+            self._await_body(self._end_waiting)
+            yield None
+
+    def _end_waiting(self) -> None:
+        self._is_waiting = False
         self._schedule()
 
     def _continue_input(self) -> None:
         try:
             while self._input is not None and not self.is_finished and self._message_bytes < SLICE_BYTES:
-                if self._is_throttled:
+                if self._is_waiting:
                     break
                 next(self._input)
                 if is_over():

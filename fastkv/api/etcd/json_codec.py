@@ -9,7 +9,7 @@ from __future__ import annotations
 import binascii
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from functools import cache
 from typing import Any
@@ -17,13 +17,17 @@ from typing import Any
 import orjson
 from google.protobuf.descriptor import FieldDescriptor as Field
 
-MAX_ITEMS = 200_000
-"""The maximum number of objects, arrays and commas in a body. Parsed, each takes many times its size."""
-MAX_DEPTH = 90
+ITEM_BYTES = 128
+"""The memory of a decoded object or of an item of an array, besides its strings."""
+WINDOW_CHARS = 2048
+"""An object or array of up to this size is parsed in one step."""
+MAX_DEPTH = 98
 """Below the depth to which the `protobuf` package decodes."""
 PIECE_BYTES = 3 << 16
 """Of a long value. As a multiple of three, it needs no padding in Base64."""
 
+_LARGE = object()
+_TOO_DEEP = "the body is nested too deeply"
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _SHORT_NUMBER = re.compile(r"[-.0-9]{1,40}([eE][-+]?[0-9]{1,2})?")
 _NOT_SPACE = re.compile(r"[^ \t\r\n]")
@@ -42,25 +46,129 @@ _DECODER = json.JSONDecoder(parse_int=lambda text: int(text[:22]), parse_float=_
 """No field accepts a longer integer, and converting a body full of them takes a second."""
 
 
-def split_documents(body: bytes) -> Iterator[Any]:
-    """Yield each of the JSON documents that follow each other in a body. Raise ValueError for invalid JSON."""
-    if len(body) > MAX_ITEMS and sum(map(body.count, (b"{", b"[", b","))) > MAX_ITEMS:
-        raise ValueError(f"the body has more than {MAX_ITEMS} JSON values; split the request")
-    text, end = body.decode(), 0
-    while start := _NOT_SPACE.search(text, end):
+class _Reader:
+    """Walks through a JSON text. Only a small object or array is parsed in one step, so a large one never exists."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self.position = 0
+
+    def peek(self) -> str:
+        """Skip white space, and return the next character; empty at the end."""
+        found = _NOT_SPACE.search(self._text, self.position)
+        self.position = found.start() if found else len(self._text)
+        return found[0] if found else ""
+
+    def read_small(self) -> Any:
+        """Return the next value, or _LARGE if it is an object or array that must be read in parts."""
+        if self.peek() not in ("{", "["):
+            value, self.position = _DECODER.raw_decode(self._text, self.position)
+            return value
         try:
-            document, end = _DECODER.raw_decode(text, start.start())
+            value, length = _DECODER.raw_decode(self._text[self.position : self.position + WINDOW_CHARS])
+        except json.JSONDecodeError:        # if it is invalid, reading its parts finds out where
+            return _LARGE
         except RecursionError:
-            raise ValueError("the body is nested too deeply") from None
-        yield document
+            raise ValueError(_TOO_DEEP) from None
+        self.position += length
+        return value
+
+    def parts(self) -> Iterator[str]:
+        """Enter an object or array. Yield the name of each field, or "" for each item; the caller reads the value."""
+        closer = "}" if self._take("{[") == "{" else "]"
+        if self.peek() == closer:
+            self.position += 1
+            return
+        while True:
+            yield self._read_name() if closer == "}" else ""
+            if self._take("," + closer) == closer:
+                return
+
+    def _read_name(self) -> str:
+        if self.peek() != '"':
+            raise ValueError(f"expected the name of a field at character {self.position}")
+        name: str = self.read_small()
+        self._take(":")
+        return name
+
+    def _take(self, expected: str) -> str:
+        found = self.peek()
+        if not found or found not in expected:
+            raise ValueError(f"expected {' or '.join(map(repr, expected))} at character {self.position}")
+        self.position += 1
+        return found
 
 
-def fill_message(message: Any, document: Any, depth: int = 0) -> Iterator[None]:
-    """Set a message's fields from a JSON object, ignoring unknown ones as etcd does. Raise ValueError if invalid."""
+def read_messages(body: bytes, new_message: Callable[[], Any], memory_bytes: int) -> Iterator[Any]:
+    """Yield the message for each JSON document in a body, and None after each step. Raise ValueError if invalid.
+
+    `memory_bytes` is what one message may use. As in etcd, unknown fields are ignored.
+    """
+    reader = _Reader(body.decode())
+    max_items = memory_bytes // ITEM_BYTES
+    step_end = WINDOW_CHARS
+    while reader.peek():
+        message = new_message()
+        for count, _ in enumerate(_read_message(reader, message, 0), start=1):
+            if count > max_items:
+                raise ValueError(
+                    f"it has more than {max_items} objects, one for each {ITEM_BYTES} bytes of "
+                    "limits.request_memory_bytes; split the request"
+                )
+            if reader.position >= step_end:
+                step_end = reader.position + WINDOW_CHARS
+                yield None
+        yield message
+
+
+def _read_message(reader: _Reader, message: Any, depth: int) -> Iterator[None]:
+    document = reader.read_small()
+    if document is not _LARGE or reader.peek() != "{" or depth > MAX_DEPTH:
+        yield from _fill_message(message, document, depth)
+        return
+    fields = _fields_by_name(message.DESCRIPTOR)
+    yield
+    for name in reader.parts():
+        if name in fields:
+            yield from _read_field(reader, message, fields[name], depth)
+        else:
+            yield from _skip(reader, depth + 1)
+
+
+def _read_field(reader: _Reader, message: Any, field: Any, depth: int) -> Iterator[None]:
+    message.ClearField(field.name)      # the last of duplicate fields counts, as in a small object
+    if _is_repeated(field) and reader.peek() == "[":
+        items = getattr(message, field.name)
+        yield
+        for _ in reader.parts():
+            if field.message_type is not None:
+                yield from _read_message(reader, items.add(), depth + 1)
+            else:
+                items.append(_parse_scalar(field, reader.read_small()))
+                yield
+    elif not _is_repeated(field) and field.message_type is not None and reader.peek() == "{":
+        child = getattr(message, field.name)
+        child.SetInParent()
+        yield from _read_message(reader, child, depth + 1)
+    else:
+        yield from _fill_message(message, {field.name: reader.read_small()}, depth)
+
+
+def _skip(reader: _Reader, depth: int) -> Iterator[None]:
+    if depth > MAX_DEPTH:
+        raise ValueError(_TOO_DEEP)
+    yield
+    if reader.read_small() is _LARGE:
+        for _ in reader.parts():
+            yield from _skip(reader, depth + 1)
+
+
+def _fill_message(message: Any, document: Any, depth: int) -> Iterator[None]:
+    """Set a message's fields from a parsed JSON object."""
+    if depth > MAX_DEPTH:
+        raise ValueError(_TOO_DEEP)
     if not isinstance(document, dict):
         raise ValueError(f"{message.DESCRIPTOR.name} must be a JSON object")
-    if depth > MAX_DEPTH:
-        raise ValueError("the body is nested too deeply")
     fields = _fields_by_name(message.DESCRIPTOR)
     yield
     for name, value in document.items():
@@ -73,14 +181,14 @@ def fill_message(message: Any, document: Any, depth: int = 0) -> Iterator[None]:
             items = getattr(message, field.name)
             for item in value:
                 if field.message_type is not None:
-                    yield from fill_message(items.add(), item, depth + 1)
+                    yield from _fill_message(items.add(), item, depth + 1)
                 else:
                     items.append(_parse_scalar(field, item))
                     yield
         elif field.message_type is not None:
             child = getattr(message, field.name)
             child.SetInParent()
-            yield from fill_message(child, value, depth + 1)
+            yield from _fill_message(child, value, depth + 1)
         else:
             setattr(message, field.name, _parse_scalar(field, value))
 

@@ -70,6 +70,9 @@ PREFACE = b"PRI "
 """The first bytes of an HTTP/2 connection."""
 FIRST_BYTES_TIMEOUT_S = 5.0
 TICK_S = 0.25
+STREAM_BYTES = 8 << 10
+"""About what a call holds with a small request and response. One connection may use the share of all clients."""
+MAX_STREAM_ID = (1 << 31) - 1
 SHUTDOWN_NOTICE_S = 0.25
 """How long calls are still accepted after the first GOAWAY: more than a round trip."""
 DRAIN_CHECK_S = 0.01
@@ -134,6 +137,8 @@ class EtcdServer:
         self._encryption = encryption
         self.receive_budget = grpc_budget
         self.input_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).client_bytes
+        self.stream_limit = min(self.input_limit_bytes // STREAM_BYTES, MAX_STREAM_ID)
+        self.header_limit_bytes = config.limits.header_bytes
         self._listener: Listener | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._empty = asyncio.Event()

@@ -1,8 +1,8 @@
 """Parses the HTTP requests of one connection (RFC 9112) and limits how many bytes the server buffers.
 
 httptools parses strictly: it rejects conflicting lengths, folded headers, bare line feeds and the like. This module
-checks the rest: header and body sizes, the version, the transfer coding, `Host` and `Expect`. It declines upgrades by
-responding in HTTP/1.1.
+checks the rest: header and body sizes, the version, the transfer coding, `Host` and `Expect`. An upgrade is parsed
+like any other request.
 
 The parser does no I/O: it takes bytes and returns events.
 """
@@ -25,11 +25,8 @@ from httptools import (
 from fastkv._core.limits import Limit, refusal
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 
-HEAD_LIMIT_BYTES: Final = 64 * 1024
-"""Limit on the headers and trailers together, and on any run of bytes that triggers no callback."""
-URL_LIMIT_BYTES: Final = 1024 * 1024
-"""The longest scan has 826 KiB: a prefix, a start and an end, fully percent-encoded, and a cursor with three keys."""
-
+_MAX_REPETITIONS: Final = 100
+"""Of the known headers of a request, because each one copies the earlier values."""
 _SLICE_BYTES: Final = 16 * 1024
 _HEADER_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
 _ASCII = bytes(range(128))
@@ -43,6 +40,7 @@ _KNOWN_HEADERS: Final = frozenset(
         b"content-encoding",
         b"content-length",
         b"content-type",
+        b"cookie",
         b"expect",
         b"grpc-metadata-hasleader",
         b"host",
@@ -51,6 +49,9 @@ _KNOWN_HEADERS: Final = frozenset(
         b"if-none-match",
         b"last-event-id",
         b"origin",
+        b"sec-websocket-key",
+        b"sec-websocket-protocol",
+        b"sec-websocket-version",
         b"traceparent",
         b"tracestate",
         b"transfer-encoding",
@@ -106,9 +107,14 @@ class RequestParser:
 
     A rejected request is also an event, with `failure` set. After a rejected request, or one without keep-alive, the
     parser is *stopped* and ignores all further bytes.
+
+    `head_limit_bytes` bounds the request line, headers and trailers together, and any run of bytes that triggers no
+    callback. The longest scan has 826 KiB: a prefix, a start and an end, percent-encoded, and a cursor with three keys.
     """
 
-    def __init__(self, *, body_limit_bytes: int, value_limit_bytes: int, budget: BodyBudget) -> None:
+    def __init__(
+        self, *, body_limit_bytes: int, value_limit_bytes: int, head_limit_bytes: int, budget: BodyBudget
+    ) -> None:
         self.stopped = False
         self.refused = False
         """Whether the parser stopped on an error, so the client may still be sending."""
@@ -116,12 +122,14 @@ class RequestParser:
         self._parser = HttpRequestParser(self)
         self._body_limit_bytes = body_limit_bytes
         self._value_limit_bytes = value_limit_bytes
+        self._head_limit_bytes = head_limit_bytes
         self._budget = budget
         self._request: RequestParsed | None = None
         self._head_bytes = 0
         self._url_bytes = 0
         self._url_rest = bytearray()
         """What has followed the first part of the URL, until the headers are complete."""
+        self._repetitions = 0
         self._unparsed_bytes = 0
         self._body: list[bytes] = []
         self._body_bytes = 0
@@ -181,7 +189,7 @@ class RequestParser:
             except HttpParserError as error:
                 if not self.stopped:
                     self._refuse(400, "MALFORMED_REQUEST", f"invalid HTTP request: {error}")
-            if self._unparsed_bytes > HEAD_LIMIT_BYTES and not self.stopped:
+            if self._unparsed_bytes > self._head_limit_bytes and not self.stopped:
                 self._refuse_head()
             data = data[used:]
 
@@ -233,7 +241,8 @@ class RequestParser:
         self._events.append(self.refuse(status, code, message, headers=headers))
 
     def _refuse_head(self) -> None:
-        self._refuse(431, "HEADERS_TOO_LARGE", f"the headers exceed {HEAD_LIMIT_BYTES} bytes")
+        message = f"the request line and headers exceed {self._head_limit_bytes} bytes (limits.header_bytes)"
+        self._refuse(431, "HEADERS_TOO_LARGE", message)
 
     # -- httptools callbacks -------------------------------------------------------------------------------------------
 
@@ -244,12 +253,13 @@ class RequestParser:
         if self._request is None:
             self._request = RequestParsed(url)
             self._url_bytes = len(url)
+            self._repetitions = 0
         else:
             self._url_rest += url
             self._url_bytes += len(url)
         self._head_bytes = self._url_bytes
-        if self._url_bytes > URL_LIMIT_BYTES:
-            self._refuse(431, "HEADERS_TOO_LARGE", f"the URL exceeds {URL_LIMIT_BYTES} bytes")
+        if self._head_bytes > self._head_limit_bytes:
+            self._refuse_head()
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self._unparsed_bytes = 0
@@ -257,14 +267,21 @@ class RequestParser:
         if request is None:
             return
         self._head_bytes += len(name) + len(value) + _HEADER_OVERHEAD_BYTES
-        if self._head_bytes - self._url_bytes > HEAD_LIMIT_BYTES:
+        if self._head_bytes > self._head_limit_bytes:
             self._refuse_head()
             return
         name = name.lower()
         # A header that arrives after the method is set is a trailer of a chunked body.
-        if name in _KNOWN_HEADERS and not request.method:
-            headers = request.headers
-            headers[name] = b"%b, %b" % (headers[name], value) if name in headers else value
+        if name not in _KNOWN_HEADERS or request.method:
+            return
+        headers = request.headers
+        if name not in headers:
+            headers[name] = value
+        elif self._repetitions < _MAX_REPETITIONS:
+            self._repetitions += 1
+            headers[name] = b"%b, %b" % (headers[name], value)
+        else:
+            self._refuse(431, "HEADERS_TOO_LARGE", f"the header {name.decode()} is repeated too often; join its values")
 
     def on_headers_complete(self) -> None:
         self._unparsed_bytes = 0

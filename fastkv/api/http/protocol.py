@@ -36,6 +36,8 @@ DISPATCH_SLICE_S = 0.001
 OUTPUT_HIGH_BYTES: Final = 256 * 1024
 """With more unsent bytes than this, a connection dispatches no requests and pauses its stream."""
 OUTPUT_LOW_BYTES = 64 * 1024
+PROGRESS_BYTES: Final = 1 << 20
+"""The time limit for receiving a request restarts after each part of this size."""
 
 
 class State(Enum):
@@ -69,6 +71,17 @@ class Server(ServerContext, Protocol):
         """Dispatch a request to its handler."""
 
 
+class Receiver(Protocol):
+    """Takes the input of a connection that has switched to another protocol."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the connection must stop reading, until `HttpProtocol.resume` is called."""
+
+    def feed(self, data: bytes) -> None:
+        """Handle bytes from the client."""
+
+
 class HttpProtocol(asyncio.Protocol):
     """The server side of one HTTP connection."""
 
@@ -88,8 +101,10 @@ class HttpProtocol(asyncio.Protocol):
         self._parser = RequestParser(
             body_limit_bytes=server.limits.http_body_bytes,
             value_limit_bytes=server.limits.value_bytes,
+            head_limit_bytes=server.limits.header_bytes,
             budget=server.body_budget,
         )
+        self._receiver: Receiver | None = None
         self._reservation: Reservation | None = None
         """For the body that is being received, if it is large."""
         self._reserved: dict[Request, Reservation] = {}
@@ -126,10 +141,16 @@ class HttpProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self._parser.stopped:
+            if self._receiver is not None:
+                self._receiver.feed(data)
+                self._pump()
             return
+        before_bytes = self._parser.body_bytes
         for event in self._parser.feed(data):
             self._on_event(event)
         if self._parser.body_bytes >= LARGE_BYTES:
+            if self._parser.body_bytes // PROGRESS_BYTES > before_bytes // PROGRESS_BYTES:
+                self.since = self.server.now
             self._reservation = self._reservation or self.server.receive_budget.reserve(self._on_granted)
             self._reservation.update(self._parser.body_bytes)
         self._pump()
@@ -157,7 +178,7 @@ class HttpProtocol(asyncio.Protocol):
     def state(self) -> State:
         """The current state of the connection."""
         if self._lingering:
-            return State.LINGERING
+            return State.STALLED if self.unsent_bytes else State.LINGERING
         if self._write_paused:
             return State.STALLED
         if self._queue or self._read_paused:    # reading resumes only after `_on_granted` has reset `since`
@@ -267,6 +288,18 @@ class HttpProtocol(asyncio.Protocol):
     def get_extra_info(self, name: str) -> Any:
         """Return a property of the transport, or None if it is closed."""
         return None if self._transport is None else self._transport.get_extra_info(name)
+
+    def switch_protocol(self, receiver: Receiver) -> bool:
+        """Pass all further input to `receiver`. Return False if the client has sent more than the current request."""
+        if len(self._queue) > 1 or self._parser.receiving or self._parser.stopped:
+            return False
+        self._stop_reading()
+        self._receiver = receiver
+        return True
+
+    def resume(self) -> None:
+        """Continue reading for a receiver that is no longer full."""
+        self._pump()
 
     def on_output(self, request: Request) -> None:
         """Handle a request that has new output or has finished."""
@@ -383,6 +416,8 @@ class HttpProtocol(asyncio.Protocol):
         """Pause or resume reading from the socket to apply backpressure."""
         is_full = self._write_paused or len(self._queue) > MAX_QUEUED or self._waits_for_memory()
         pause = is_full and not self._parser.stopped
+        if self._receiver is not None:
+            pause = is_full or self._receiver.is_full
         if pause is not self._read_paused and not transport.is_closing():
             self._read_paused = pause
             if pause:
@@ -397,7 +432,7 @@ class HttpProtocol(asyncio.Protocol):
         close). Closing a socket with unread bytes makes the kernel reset the connection, and the client would lose the
         error response.
         """
-        if self._parser.refused and transport.can_write_eof():
+        if (self._parser.refused or self._receiver is not None) and transport.can_write_eof():
             self._lingering = True
             self.since = self.server.now
             transport.write_eof()

@@ -26,8 +26,6 @@ from fastkv.service.slices import QueuedCalls
 log = logging.getLogger(__name__)
 
 TICK_S = 1.0
-BODIES_LIMIT_BYTES = 256 * 1024 * 1024
-"""Limit on the buffered bytes of incomplete request bodies, across all connections."""
 CLOSE_GRACE_S = 5.0
 """How long `close` waits for pending responses."""
 TIME_LIMITS_S = {
@@ -60,7 +58,7 @@ class HttpServer:
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
         self.limit = ConnectionLimit(limits.connections, self.API)
-        share_bytes = min(MemoryBudget.of(limits.memory_bytes).client_bytes, BODIES_LIMIT_BYTES)
+        share_bytes = MemoryBudget.of(limits.memory_bytes).client_bytes
         self.body_budget = BodyBudget(max(share_bytes, limits.http_body_bytes))
         self.receive_budget = receive_budget or ReceiveBudget.of(limits)
         self.disconnects = QueuedCalls()

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 from google.protobuf import json_format
 
-from fastkv.api.etcd.json_codec import MAX_ITEMS, encode_message, fill_message, split_documents
+from fastkv.api.etcd.json_codec import ITEM_BYTES, WINDOW_CHARS, encode_message, read_messages
 from fastkv.api.etcd.schema import pb
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.gateway import b64, fetch, open_stream, post
@@ -19,10 +19,13 @@ from tests.framework.cluster import eventually
 
 
 def decode(body):
-    message = pb.TxnRequest()
-    for document in split_documents(body):
-        list(fill_message(message, document))
+    *_, message = read_messages(body, pb.TxnRequest, 1000 * ITEM_BYTES)
     return message
+
+
+def padded(body):
+    """Make every object and array too large to be parsed in one step."""
+    return body.replace(b"{", b"{" + b" " * WINDOW_CHARS).replace(b"[", b"[" + b"\n" * WINDOW_CHARS, 200)
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +40,7 @@ def test_the_codec_agrees_with_the_protobuf_package():
     message = pb.TxnRequest(compare=compare, success=[{"request_txn": nested}])
     text = b"".join(encode_message(message))
     assert json.loads(text) == json_format.MessageToDict(message, preserving_proto_field_name=True)
-    assert decode(text) == decode(json_format.MessageToJson(message).encode()) == message
+    assert decode(padded(text)) == decode(text) == decode(json_format.MessageToJson(message).encode()) == message
 
 
 @pytest.mark.parametrize(
@@ -50,21 +53,37 @@ def test_the_codec_agrees_with_the_protobuf_package():
         (b'{"compare": [{"version": true}]}', "invalid version"),
         (b'{"compare": [{"target": "NO"}]}', "invalid target"),
         (b'{"success": [{"request_txn":' * 50 + b"{}" + b"}]}" * 50, "nested too deeply"),
-        (b"[" * 100_000, "nested too deeply"),
-        (b'{"compare": [' + b"{}," * MAX_ITEMS, "split the request"),
+        (b"[" * 100_000, "nested too deeply|must be a JSON object"),
+        (b'{"compare": [' + b"{}," * 1001 + b"{}]}", "split the request"),
+        (b'{"unknown": ' + b"[" * 100_000, "nested too deeply"),
+        (b'{"compare": [{},]}', "Expecting value"),
+        (b'{"compare": [{} {}]}', "expected ',' or ']' at character"),
+        (b'{"compare": [{}], }', "expected the name of a field"),
+        (b'{"compare" [{}]}', "expected ':'"),
+        (b'{"compare": [{}]', "expected ',' or '}'"),
+        (b'{"compare": [{"key": {}}]}', "invalid key"),
     ],
-    ids=range(9),
+    ids=range(16),
 )
 def test_the_codec_rejects_an_invalid_body(body, problem):
-    with pytest.raises(ValueError, match=problem):
-        decode(body)
+    for each in (body, padded(body)):
+        with pytest.raises(ValueError, match=problem):
+            decode(each)
 
 
-def test_the_codec_does_not_convert_numbers_that_no_field_accepts():
-    (numbers,) = split_documents(b"[%b, -%b, 2.47032822920623272e-324, 1e400]" % (b"9" * 4000, b"9" * 4000))
-    assert 2**64 < numbers[0] < 2**80
-    assert -(2**80) < numbers[1] < -(2**64)
-    assert numbers[2:] == [0.5, 0.5]
+def test_a_large_object_means_the_same_as_a_small_one():
+    body = (
+        b'{"compare": [{"key": "YQ=="}], "unknown": [{"a": [1, "]}"]}, null], "failure": null, "compare": [{}, {}], '
+        b'"success": [{"requestPut": {"key": "Yg==", "lease": 5.0, "prev_kv": true}, "request_range": null}]}'
+    )
+    expected = pb.TxnRequest(compare=[{}, {}], success=[{"request_put": {"key": b"b", "lease": 5, "prev_kv": True}}])
+    assert decode(body) == decode(padded(body)) == expected
+
+
+@pytest.mark.parametrize("number", [b"9" * 5000, b"-" + b"9" * 5000, b"2.47032822920623272e-324", b"1e400"], ids=len)
+def test_the_codec_does_not_convert_numbers_that_no_field_accepts(number):
+    with pytest.raises(ValueError, match="invalid version: expected a 64-bit integer"):
+        decode(b'{"compare": [{"version": %b}]}' % number)
 
 
 def normalized(value):

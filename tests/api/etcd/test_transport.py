@@ -14,9 +14,9 @@ from h2.errors import ErrorCodes
 from h2.settings import SettingCodes
 
 from fastkv._core.grpc.call import Code
-from fastkv._core.grpc.connection import MAX_STREAMS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import METHODS, pb
+from fastkv.api.etcd.server import STREAM_BYTES
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.raw import RawClient, framed
@@ -34,7 +34,7 @@ READ = framed(pb.RangeRequest(key=b"large").SerializeToString())
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    settings = {"limits": {"output_bytes": 1 << 18}}
+    settings = {"limits": {"output_bytes": 1 << 18, "header_bytes": 16 << 10}}
     with running_cluster(tmp_path_factory.mktemp("node"), 1, etcd=True, settings=settings) as (started,):
         with binary_client(started) as kv:
             kv.put("large", bytes(VALUE_BYTES))
@@ -88,18 +88,23 @@ def test_a_malformed_frame_ends_the_connection(client):
     assert rest == b""
 
 
-def test_too_many_streams_are_refused(client):
-    client.h2.remote_settings[SettingCodes.MAX_CONCURRENT_STREAMS] = 2 * MAX_STREAMS
-    client.h2.remote_settings.acknowledge()
-    for _ in range(MAX_STREAMS + 1):
-        client.start(CHECK, end=False)
-    client.read_until(lambda: client.goaway or client.resets)
-    is_reset = client.resets == {2 * MAX_STREAMS + 1: ErrorCodes.REFUSED_STREAM}    # depends on libnghttp2's version
+@pytest.mark.long
+def test_the_number_of_streams_follows_the_memory_budget(tmp_path):
+    limit = (32 << 20) // STREAM_BYTES
+    settings = {"limits": {"memory_bytes": 256 << 20}}
+    with running_cluster(tmp_path, 1, etcd=True, settings=settings) as (node,), RawClient(node.etcd_url) as client:
+        assert client.h2.remote_settings.max_concurrent_streams == limit
+        client.h2.remote_settings[SettingCodes.MAX_CONCURRENT_STREAMS] = 2 * limit
+        client.h2.remote_settings.acknowledge()
+        for _ in range(limit + 1):
+            client.start(CHECK, end=False)
+        client.read_until(lambda: client.goaway or client.resets)
+    is_reset = client.resets == {2 * limit + 1: ErrorCodes.REFUSED_STREAM}    # depends on libnghttp2's version
     assert is_reset or b"concurrent streams" in client.goaway[1]
 
 
 def test_a_client_may_cancel_more_calls_than_libnghttp2_allows_by_default(client):
-    for _ in range(MAX_STREAMS + 1):
+    for _ in range(2000):
         client.h2.reset_stream(client.start(CHECK, b"\0", end=False), ErrorCodes.CANCEL)
     assert client.status_of(client.start(CHECK, EMPTY)) == OK
 

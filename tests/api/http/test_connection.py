@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from fastkv.api.http import protocol, server
+from fastkv.api.http import protocol
 from fastkv.api.http.protocol import State
 from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, split_responses
 from tests.framework.cluster import eventually
@@ -250,9 +250,17 @@ def test_an_answer_is_read_even_while_the_client_still_sends(make_api: MakeApi) 
     assert api.is_unchanged
 
 
-def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "BODIES_LIMIT_BYTES", 3000)
+def test_the_size_of_headers_is_a_setting(make_api: MakeApi) -> None:
+    api = make_api(limits={"header_bytes": 600_000})
+    assert api.request("GET", "/kv/a", headers={"Cookie": "x" * 590_000}).status == 404
+    refused = api.request("GET", "/kv/a", headers={"Cookie": "x" * 600_000})
+    assert refused.status == 431
+    assert "600000 bytes (limits.header_bytes)" in refused.json["error"]
+
+
+def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi) -> None:
     api = make_api(limits={"http_body_bytes": 2000, "value_bytes": 2000})
+    api.server.body_budget.limit_bytes = 3000
     unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
     with api.connect() as first, api.connect() as second:
         first.sendall(unfinished)

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from fastkv.api.http import cluster, parser, protocol, scan, server
+from fastkv.api.http import cluster, protocol, scan, server
 from fastkv.api.http.protocol import State
 from tests import failures_page
 from tests.api.http.error_codes import PACKAGE, raised
@@ -29,11 +29,9 @@ def test_every_parameter_is_documented(name: str) -> None:
 
 
 def test_limits_are_those_of_the_code() -> None:
-    assert f"| URL, and headers | {parser.URL_LIMIT_BYTES >> 20} MiB, {parser.HEAD_LIMIT_BYTES >> 10} KiB |" in TEXT
-    assert f"{server.BODIES_LIMIT_BYTES >> 20} MiB |" in TEXT
     assert f"at most {protocol.MAX_DISPATCHED} requests per connection" in TEXT
     for state, sentence in [
-        (State.RECEIVING, "a request must arrive within"),
+        (State.RECEIVING, "a request, and each MiB of a large one, must arrive within"),
         (State.IDLE, "an idle connection is closed after"),
     ]:
         assert f"| {sentence} | {server.TIME_LIMITS_S[state]:.0f} s |" in TEXT

@@ -9,16 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.parser import (
-    HEAD_LIMIT_BYTES,
-    URL_LIMIT_BYTES,
-    BodyBudget,
-    Event,
-    ParserSignal,
-    RequestParsed,
-    RequestParser,
-)
+from fastkv.api.http.parser import BodyBudget, Event, ParserSignal, RequestParsed, RequestParser
 
+HEAD_LIMIT_BYTES = 64 << 10
 BODY_LIMIT_BYTES = 1000
 
 
@@ -28,7 +21,10 @@ class Read:
     def __init__(self, *parts: bytes) -> None:
         self.budget = BodyBudget(100_000)
         self.reader = RequestParser(
-            body_limit_bytes=BODY_LIMIT_BYTES, value_limit_bytes=BODY_LIMIT_BYTES, budget=self.budget
+            body_limit_bytes=BODY_LIMIT_BYTES,
+            value_limit_bytes=BODY_LIMIT_BYTES,
+            head_limit_bytes=HEAD_LIMIT_BYTES,
+            budget=self.budget,
         )
         self.events: list[Event] = []
         for part in parts:
@@ -175,6 +171,7 @@ HOST = b"Host: x"
         (head(HOST, b"Content-Length: 1", b"Expect: 200-ok"), 417, "EXPECTATION_FAILED"),
         (head(HOST, b"X: " + b"a" * HEAD_LIMIT_BYTES), 431, "HEADERS_TOO_LARGE"),
         (head(HOST, *[b"X: y"] * 12_000), 431, "HEADERS_TOO_LARGE"),
+        (head(HOST, *[b"Accept: y"] * 200), 431, "HEADERS_TOO_LARGE"),
         (head(HOST)[:-2] + b"X: " + b"a" * 100_000, 431, "HEADERS_TOO_LARGE"),
         (head(HOST)[:-2] + b"X" * 100_000, 431, "HEADERS_TOO_LARGE"),
         (b"\r\n" * 50_000, 431, "HEADERS_TOO_LARGE"),
@@ -199,10 +196,10 @@ def test_refused(data: bytes, status: int, code: str, step: int) -> None:
     assert len(read.requests) == (2 if read.reader.stopped else 3)
 
 
-def test_a_long_url_leaves_the_headers_their_limit() -> None:
-    path, read = b"/" + b"a" * (URL_LIMIT_BYTES - 1), Read()
-    for url in path, b"/short", path + b"a":
-        read.feed(b"GET %b HTTP/1.1\r\nHost: x\r\nX: %b\r\n\r\n" % (url, b"y" * (HEAD_LIMIT_BYTES - 100)))
+def test_a_long_url_shares_the_limit_with_the_headers() -> None:
+    path, read = b"/" + b"a" * (HEAD_LIMIT_BYTES - 200), Read()
+    for url in path, b"/short", path + b"a" * 100:
+        read.feed(b"GET %b HTTP/1.1\r\nHost: x\r\nX: %b\r\n\r\n" % (url, b"y" * 100))
     assert [(each.path, each.failure) for each in read.requests[:2]] == [(path, None), (b"/short", None)]
     assert [each.failure.status for each in read.requests if each.failure] == [431]
 
