@@ -740,7 +740,7 @@ paths:
     post:
       tags: [cluster]
       operationId: access_change
-      summary: Set or remove a user, a role or a token
+      summary: Set or remove a user, a role or a token, or add or remove a password
       requestBody:
         required: true
         content:
@@ -754,7 +754,21 @@ paths:
                     set: {type: string, enum: [user]}
                     name: {$ref: "#/components/schemas/Name"}
                     roles: {type: array, items: {$ref: "#/components/schemas/Name"}}
-                    password: {type: string, description: Only a hash is stored}
+                    password: {type: string, description: Replaces all passwords. Only a hash is stored}
+                - type: object
+                  required: [add, name, password]
+                  additionalProperties: false
+                  properties:
+                    add: {type: string, enum: [password]}
+                    name: {$ref: "#/components/schemas/Name"}
+                    password: {type: string}
+                - type: object
+                  required: [remove, name, password]
+                  additionalProperties: false
+                  properties:
+                    remove: {type: string, enum: [password]}
+                    name: {$ref: "#/components/schemas/Name"}
+                    password: {type: string}
                 - type: object
                   required: [set, name]
                   additionalProperties: false
@@ -1704,12 +1718,12 @@ components:
         - type: string
           description: A key of database 0, or a prefix with a trailing *. A lone * covers every database
         - type: object
-          description: A key, a prefix or all keys of one database
+          description: A key, a prefix or all keys of one database, or with * of every database
           required: [keys, db]
           additionalProperties: false
           properties:
             keys: {type: string}
-            db: {type: integer, minimum: 0, maximum: 254}
+            db: {oneOf: [{type: integer, minimum: 0, maximum: 254}, {type: string, enum: ["*"]}]}
         - type: object
           description: A Redis channel, or a prefix with a trailing *. Reading is subscribing, and writing is publishing
           required: [channels]

@@ -12,7 +12,7 @@ from fastkv._core.operations import KeyAccess
 LOOKUPS = 1000
 
 
-@pytest.mark.parametrize("ranges", [1, 64])
+@pytest.mark.parametrize("ranges", [1, 64, 6400])
 def bench_covers(measure: Measure, ranges: int) -> None:
     """Check a key in the last range. The call from Python costs more than the check."""
     grants = Grants()

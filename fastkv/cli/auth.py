@@ -56,7 +56,7 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
 @user.command(name="set")
 @click.argument("name")
 @click.option("--role", "roles", multiple=True, help="A role for the user. Repeatable; replaces the current roles.")
-@click.option("--password", "new_password", is_flag=True, help="Prompt for a password, or read it from stdin.")
+@click.option("--password", "new_password", is_flag=True, help="Replace all passwords with one from a prompt or stdin.")
 @cluster_options
 @shard_scope(Scope.ALL)
 def set_user(
@@ -76,6 +76,40 @@ def set_user(
         request["roles"] = list(roles)
     if new_password:
         request["password"] = _password(name)
+    _change_rules(request, endpoints, timeout_s, as_json)
+
+
+@user.command(name="add-password")
+@click.argument("name")
+@cluster_options
+@shard_scope(Scope.ALL)
+def add_password(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Give a user another password. The current ones stay valid.
+
+    Prompts for the password, or reads it from the first line of standard input.
+
+    \b
+    Example:
+      fastkv user add-password web < new.txt
+    """
+    _change_rules({"add": "password", "name": name, "password": _password(name)}, endpoints, timeout_s, as_json)
+
+
+@user.command(name="remove-password")
+@click.argument("name")
+@cluster_options
+@shard_scope(Scope.ALL)
+def remove_password(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Remove one of a user's passwords.
+
+    Prompts for the password, or reads it from the first line of standard input. If you do not know it, pass the one to
+    keep to `fastkv user set NAME --password`.
+
+    \b
+    Example:
+      fastkv user remove-password web < old.txt
+    """
+    request = {"remove": "password", "name": name, "password": _password(name, is_new=False)}
     _change_rules(request, endpoints, timeout_s, as_json)
 
 
@@ -100,13 +134,13 @@ def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
 @cluster_options
 @shard_scope(Scope.ALL)
 def list_users(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """List users and their roles.
+    """List users, their roles and the number of their passwords.
 
     \b
     Example:
       fastkv user list --json
     """
-    _list("users", ("user", "roles", "password"), endpoints, timeout_s, as_json)
+    _list("users", ("user", "roles", "passwords"), endpoints, timeout_s, as_json)
 
 
 @click.group()
@@ -269,10 +303,11 @@ def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
     _list("tokens", ("token", "user", "ends_ms", "note"), endpoints, timeout_s, as_json)
 
 
-def _password(name: str) -> str:
-    """Prompt twice for a new password on a terminal; otherwise read the first line of standard input."""
+def _password(name: str, *, is_new: bool = True) -> str:
+    """Prompt for a password on a terminal, twice if it is new; otherwise read the first line of standard input."""
     if sys.stdin.isatty():
-        return str(click.prompt(f"new password for {name}", hide_input=True, confirmation_prompt=True, err=True))
+        prompt = f"{'new' if is_new else 'old'} password for {name}"
+        return str(click.prompt(prompt, hide_input=True, confirmation_prompt=is_new, err=True))
     try:
         password = sys.stdin.buffer.readline().decode().rstrip("\r\n")
     except UnicodeDecodeError:      # its message quotes a byte of the password
@@ -289,7 +324,7 @@ def _change_rules(request: dict[str, Any], endpoints: str, timeout_s: float, as_
     if as_json:
         print_json({"done": True})
     else:
-        click.echo(f"{request.get('set') or request['remove']} {request['name']}: done")
+        click.echo(f"{request.get('set') or request.get('add') or request['remove']} {request['name']}: done")
 
 
 def _require_all_shards(response: dict[str, Any], as_json: bool, **result: Any) -> None:
@@ -308,6 +343,8 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
     if as_json:
         print_json({what: found})
         return
+    for each in found.values() if what == "users" else ():
+        each.setdefault("passwords", int(each["password"]))     # release 0.5 does not count them
 
     def cell(column: str, value: Any) -> str:
         if column == "ends_ms":

@@ -41,6 +41,7 @@ class AdminMixin:
             await kv.admin({"do": "transfer", "to": "node-2"})
             await kv.admin({"do": "quota", "db": 1, "bytes": "1GiB", "policy": "allkeys-lru"})
             await kv.admin({"do": "rules", "set": "role", "name": "cache", "read": [{"keys": "*", "db": 1}]})
+            await kv.admin({"do": "rules", "add": "password", "name": "web", "password": new_password})
         """
         # A slow read is resent to another node, so diagnostic reports, which may take seconds, are not reads.
         is_read = request.get("do") in ("members", "access", "quotas")

@@ -7,7 +7,7 @@ hashes of passwords and tokens, never the secrets.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -22,9 +22,11 @@ from fastkv._core.codes import (
     OLD_KEY_BYTES,
     PRIVATE_DB,
 )
-from fastkv._core.frontend.acl import Grants
+from fastkv._core.key_set import EVERY_DB, KeySet
 from fastkv._core.log.command import prefix_end
 
+EXTENDED_MIN_VERSION = 11
+"""The protocol version for a user with several passwords, or with ranges that do not fit inline (`KeySet`)."""
 ADMIN = "admin"
 """The built-in role with every permission."""
 RIGHTS = ("status", "log", "backup", "members", "users")
@@ -37,11 +39,12 @@ TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 TOKEN_NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
 Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
-"""The keys in [start, end) of the database that follows, or else of database 0. An empty end means unbounded."""
+"""The keys in [start, end) of the database that follows, which may be EVERY_DB, or else of database 0; see `KeySet`."""
 ALL_KEYS: Range = (b"", b"")
-"""All keys of every database: the only range without a database that is not limited to database 0."""
+"""All keys of every database, and all channels: the only range without a database that is not in database 0."""
 CHANNELS = PRIVATE_DB
 """The database of a range of pub/sub channels. Older releases keep such a range, but allow no channel for it."""
+PASSWORD_NOT_FOUND = "password not found: the user does not have the password to be removed"
 
 
 class AuthChangeRefusedError(Exception):
@@ -64,7 +67,8 @@ ADMINISTRATOR = Role((ALL_KEYS,), (ALL_KEYS,), frozenset(RIGHTS))
 class User:
     """A user. One without a password authenticates with a token or a certificate."""
 
-    password: str = ""
+    passwords: tuple[str, ...] = ()
+    """The hashes of the passwords, any of which is accepted."""
     roles: tuple[str, ...] = ()
 
 
@@ -91,8 +95,11 @@ class AuthDocument:
 
     def effective_role(self, name: str) -> Role:
         """Return the union of a user's roles."""
-        user = self.users.get(name, User())
-        roles = [ADMINISTRATOR if role == ADMIN else self.roles.get(role, Role()) for role in user.roles]
+        return self.union_of(self.users.get(name, User()).roles)
+
+    def union_of(self, names: Iterable[str]) -> Role:
+        """Return the union of some roles. One that does not exist grants nothing."""
+        roles = [ADMINISTRATOR if name == ADMIN else self.roles.get(name, Role()) for name in names]
         return Role(
             tuple(each for role in roles for each in role.reads),
             tuple(each for role in roles for each in role.writes),
@@ -101,7 +108,9 @@ class AuthDocument:
 
     @property
     def min_version(self) -> int:
-        """The protocol version that all nodes need to decode this document."""
+        """The protocol version that all nodes need to load this document."""
+        if self._is_extended():
+            return EXTENDED_MIN_VERSION
         granted = [each for role in self.roles.values() for each in (*role.reads, *role.writes)]
         if any(len(each[0]) > OLD_KEY_BYTES or len(each[1]) > OLD_KEY_BYTES + 1 for each in granted):
             return LARGE_KEY_MIN_VERSION
@@ -109,6 +118,18 @@ class AuthDocument:
             return LOGINS_MIN_VERSION
         names_database = any(len(each) > 2 for each in granted)
         return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
+
+    def _is_extended(self) -> bool:
+        if any(len(user.passwords) > 1 for user in self.users.values()):
+            return True
+        if any(each[2:] == (EVERY_DB,) for role in self.roles.values() for each in (*role.reads, *role.writes)):
+            return True
+        roles = map(self.union_of, {user.roles for user in self.users.values()})
+        return not all(KeySet(role.reads).fits_inline and KeySet(role.writes).fits_inline for role in roles)
+
+    def without_passwords(self) -> AuthDocument:
+        """Return the document with only what decides the permissions of an authenticated client."""
+        return replace(self, users={name: User(roles=user.roles) for name, user in self.users.items()})
 
     def encode(self) -> bytes:
         """Encode the document for the log. Keys are written as Latin-1, which maps every byte to a character."""
@@ -121,7 +142,8 @@ class AuthDocument:
             for name, role in self.roles.items()
         }
         required = {"required": True} if self.is_required else {}
-        return orjson.dumps({"users": dict(self.users), "roles": roles, "tokens": dict(self.tokens), **required})
+        users = {name: _encode_user(user) for name, user in self.users.items()}
+        return orjson.dumps({"users": users, "roles": roles, "tokens": dict(self.tokens), **required})
 
     @classmethod
     def decode(cls, document: bytes) -> AuthDocument:
@@ -130,7 +152,7 @@ class AuthDocument:
             return cls()
         found = orjson.loads(document)
         return cls(
-            {name: User(user["password"], tuple(user["roles"])) for name, user in found["users"].items()},
+            {name: _decode_user(user) for name, user in found["users"].items()},
             {
                 name: Role(_decode_ranges(role["reads"]), _decode_ranges(role["writes"]), frozenset(role["rights"]))
                 for name, role in found["roles"].items()
@@ -143,7 +165,8 @@ class AuthDocument:
         """Return the document for display: without hashes, and with ranges in the form that `apply_change` takes."""
         return {
             "users": {
-                name: {"roles": list(user.roles), "password": bool(user.password)} for name, user in self.users.items()
+                name: {"roles": list(user.roles), "password": bool(user.passwords), "passwords": len(user.passwords)}
+                for name, user in self.users.items()
             },
             "roles": {
                 name: {
@@ -160,6 +183,17 @@ class AuthDocument:
         }
 
 
+def _encode_user(user: User) -> dict[str, Any]:
+    first, *others = user.passwords or ("",)
+    more = {"more_passwords": others} if others else {}
+    return {"password": first, "roles": user.roles, **more}
+
+
+def _decode_user(encoded: Mapping[str, Any]) -> User:
+    passwords = (encoded["password"], *encoded.get("more_passwords", ()))
+    return User(tuple(filter(None, passwords)), tuple(encoded["roles"]))
+
+
 def _encode_ranges(ranges: tuple[Range, ...]) -> list[list[Any]]:
     return [[each[0].decode("latin-1"), each[1].decode("latin-1"), *each[2:]] for each in ranges]
 
@@ -172,7 +206,13 @@ def describe_range(granted: Range) -> dict[str, Any]:
     """Return any range in a form that `apply_change` takes. Keys are written as Latin-1."""
     if granted[2:] == (CHANNELS,):
         return {"channels": _format_pattern(granted[0], granted[1])}
-    return dict(zip(("start", "end", "db"), _encode_ranges((granted,))[0], strict=False))
+    return {"start": granted[0].decode("latin-1"), "end": granted[1].decode("latin-1"), **_describe_db(granted)}
+
+
+def _describe_db(granted: Range) -> dict[str, int | str]:
+    if len(granted) == 2:
+        return {}
+    return {"db": "*" if granted[2] == EVERY_DB else granted[2]}
 
 
 def _format_pattern(start: bytes, end: bytes) -> str:
@@ -185,7 +225,7 @@ def _format_range(granted: Range) -> str | dict[str, Any]:
     if end not in (start + b"\0", prefix_end(start)) or granted[2:] == (CHANNELS,):
         return describe_range(granted)
     keys = _format_pattern(start, end)
-    return keys if len(granted) == 2 else {"keys": keys, "db": granted[2]}
+    return keys if len(granted) == 2 else {"keys": keys, **_describe_db(granted)}
 
 
 def parse_key_range(text: str, db: int | None = None) -> Range:
@@ -206,12 +246,33 @@ def parse_key_range(text: str, db: int | None = None) -> Range:
 
 
 def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
-    """Return the document with one user, role or token set or removed, or with authentication turned on or off.
+    """Return the document with a change, or with all those in the field `changes`.
 
-    Raises ValueError if the request is malformed, and AuthChangeRefusedError if the current state does not allow it.
+    A change sets or removes a user, a role or a token, or adds or removes a password's hash. A request with `required`
+    turns authentication on or off instead. Raises ValueError if it is malformed, and AuthChangeRefusedError if the
+    current state does not allow it.
     """
     if "required" in request:
         return _switch_authentication(document, request["required"])
+    after = document
+    for change in changes_of(request):
+        after = _apply_one(after, change)
+    if _has_administrator(document) and not _has_administrator(after):
+        raise AuthChangeRefusedError(f"at least one user must keep the {ADMIN} role")
+    return after
+
+
+def changes_of(request: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return the changes of a request. Raise ValueError if they are not objects."""
+    changes = request.get("changes", [request])
+    if not isinstance(changes, list) or not all(isinstance(change, Mapping) for change in changes):
+        raise ValueError('"changes" must be a list of objects')
+    return changes
+
+
+def _apply_one(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
+    if "add" in request or request.get("remove") in ("password", "passwords"):
+        return _change_passwords(document, request)
     kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
     if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
         raise ValueError('exactly one of "set" and "remove" is required, and must be "user", "role" or "token"')
@@ -234,13 +295,29 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     if kind == "role" and "remove" in request and request.get("unassign") is True:
         kept = {key: tuple(role for role in user.roles if role != name) for key, user in after.users.items()}
         after = replace(after, users={key: replace(user, roles=kept[key]) for key, user in after.users.items()})
-    if _has_administrator(document) and not _has_administrator(after):
-        raise AuthChangeRefusedError(f"at least one user must keep the {ADMIN} role")
-    for user_name, user in after.users.items():
-        is_affected = (kind == "user" and user_name == name) or (kind == "role" and name in user.roles)
-        if is_affected and (excess := exceeds_range_limits(after.effective_role(user_name))):
-            raise AuthChangeRefusedError(f"the roles of user {user_name} exceed the key range limits: {excess}")
     return after
+
+
+def _change_passwords(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
+    """Add or remove one password, or remove all. These are not fields of `set`, which an older node would ignore."""
+    if len(request.keys() & {"set", "add", "remove"}) > 1 or request.get("add", "password") != "password":
+        raise ValueError('"add" must be "password", and cannot be combined with "set" or "remove"')
+    name = _string_field(request, "name")
+    stored = _string_field(request, "password")
+    if name not in document.users:
+        raise AuthChangeRefusedError(f"user {name} not found")
+    user = document.users[name]
+    if request.get("remove") == "passwords":
+        passwords: tuple[str, ...] = ()
+    elif not stored:
+        raise ValueError('"password" is required, and must not be empty')
+    elif "add" in request:
+        passwords = tuple(dict.fromkeys((*user.passwords, stored)))
+    elif stored in user.passwords:
+        passwords = tuple(each for each in user.passwords if each != stored)
+    else:
+        raise AuthChangeRefusedError(PASSWORD_NOT_FOUND)
+    return replace(document, users={**document.users, name: replace(user, passwords=passwords)})
 
 
 def _check_name(kind: str, name: str) -> None:
@@ -262,22 +339,14 @@ def _switch_authentication(document: AuthDocument, is_required: object) -> AuthD
     return replace(document, is_required=is_required)
 
 
-def exceeds_range_limits(role: Role) -> str:
-    """Return how a role exceeds the front end's ACL limits, if it does. Every node must load what is in the log."""
-    try:
-        Grants().replace(role.reads, role.writes)
-    except ValueError as error:
-        return str(error)
-    return ""
-
-
 def _build_user(document: AuthDocument, name: str, request: Mapping[str, Any]) -> User:
     before = document.users.get(name, User())
     roles = _list_field(request, "roles") if "roles" in request else before.roles
     unknown = [role for role in roles if role != ADMIN and role not in document.roles]
     if unknown:
         raise AuthChangeRefusedError(f"role {', '.join(map(str, unknown))} not found")
-    return User(_string_field(request, "password") or before.password, tuple(dict.fromkeys(roles)))
+    stored = _string_field(request, "password")
+    return User((stored,) if stored else before.passwords, tuple(dict.fromkeys(roles)))
 
 
 def _build_role(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Role:
@@ -314,11 +383,20 @@ def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
             ranges.append(parse_key_range(item["channels"], CHANNELS))
         elif not _is_range_object(item):
             raise ValueError(invalid)
-        elif type(db := item.get("db", 0)) is not int or not 0 <= db < PRIVATE_DB:
-            raise ValueError(f'invalid database in "{name}": "db" must be an integer from 0 to {PRIVATE_DB - 1}')
+        elif "keys" in item:
+            ranges.append(parse_key_range(item["keys"], _parse_db(item["db"], name)))
         else:
-            ranges.append(parse_key_range(item["keys"], db) if "keys" in item else _parse_bounds(item))
+            ranges.append(_parse_bounds(item, _parse_db(item["db"], name) if "db" in item else None))
     return tuple(ranges)
+
+
+def _parse_db(db: object, field_name: str) -> int:
+    if db == "*":
+        return EVERY_DB
+    if type(db) is not int or not 0 <= db < PRIVATE_DB:
+        expected = f'an integer from 0 to {PRIVATE_DB - 1}, or "*"'
+        raise ValueError(f'invalid database in "{field_name}": "db" must be {expected}')
+    return db
 
 
 def _is_range_object(item: object) -> bool:
@@ -327,12 +405,11 @@ def _is_range_object(item: object) -> bool:
     return all(isinstance(value, str) for key, value in item.items() if key != "db")
 
 
-def _parse_bounds(item: Mapping[str, Any]) -> Range:
+def _parse_bounds(item: Mapping[str, Any], db: int | None) -> Range:
     """Parse the result of `describe_range`."""
     start, end = item["start"].encode("latin-1"), item["end"].encode("latin-1")
     if len(start) > MAX_KEY_BYTES or len(end) > MAX_KEY_BYTES + 1 or (end and end <= start):
         raise ValueError(f"invalid key range from {start[:32]!r} to {end[:32]!r}: it is empty, or a key is too long")
-    db = item.get("db")
     return (start, end) if db is None or (db == 0 and (start, end) != ALL_KEYS) else (start, end, db)
 
 

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from fastkv.kv.auth import AuthDocument, exceeds_range_limits
+from fastkv.kv.auth import AuthDocument
 
 HISTORY_MIN_VERSION = 11
 
@@ -122,21 +122,17 @@ def _surviving(name: str, holder: _Document, other: _Document) -> list[_Entry]:
 
 
 def _precedence(entry: _Entry) -> tuple[Stamp, int, bytes]:
-    """Rank the newer entry higher. With equal stamps, only `_repair` makes a difference, and the shorter one wins."""
+    """Rank the newer entry higher. Entries that are older than the history have equal stamps."""
     encoded = orjson.dumps(entry.value, option=orjson.OPT_SORT_KEYS)
     return entry.updated, -len(encoded), encoded
 
 
 def _repair(merged: _Document) -> None:
-    """Withdraw the access that two changes give together, but that no shard would have accepted."""
+    """Remove the tokens that one shard has created for a user whom another has removed."""
     access = AuthDocument.decode(_encode(merged))
     for name, token in access.tokens.items():
         if token.user not in access.users:
             del merged.entries[f"tokens/{name}"]
-    for name in access.users:
-        if exceeds_range_limits(access.effective_role(name)):
-            user = merged.entries[f"users/{name}"]
-            merged.entries[f"users/{name}"] = user._replace(value=user.value | {"roles": []})
 
 
 def _decode(document: bytes, deployment: str) -> _Document:

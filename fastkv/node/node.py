@@ -689,8 +689,9 @@ class Node:
 
     def _auth_changed(self) -> None:
         """Reject the requests that were authorized under the previous permissions; see `auth_guard`."""
+        if not self.guard.load_change():        # first: a refused client may send its next request immediately
+            return
         self.commands.auth_changed()
-        self.guard.on_auth_change()     # first: a refused client may send its next request immediately
         if self.guard.auth_required:
             self.ingress.refuse_open_writes(Status.OVERLOADED)      # they would get the new version's stamp
             self._writes.refuse_waiting(Status.OVERLOADED)

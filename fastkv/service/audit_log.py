@@ -15,11 +15,17 @@ Deliver = Callable[[int, dict[str, Any]], None]
 SECRET_FIELDS = frozenset({"password", "sha256"})
 
 
+def _without_secrets(value: Any) -> Any:
+    if isinstance(value, Mapping):
+        if value.get("remove") == "token" and isinstance(token := value.get("name"), str):
+            value = {**value, "name": token.partition(".")[0]}      # in case the whole token was passed
+        return {name: _without_secrets(each) for name, each in value.items() if name not in SECRET_FIELDS}
+    return list(map(_without_secrets, value)) if isinstance(value, list) else value
+
+
 def audited(caller: Caller, request: Mapping[str, Any], deliver: Deliver) -> Deliver:
     """Wrap `deliver` so that it also logs the request and its outcome."""
-    if request.get("remove") == "token" and isinstance(token := request.get("name"), str):
-        request = {**request, "name": token.partition(".")[0]}      # in case the whole token was passed
-    summary = ", ".join(f"{name}={value!r}" for name, value in request.items() if name not in SECRET_FIELDS)
+    summary = ", ".join(f"{name}={value!r}" for name, value in _without_secrets(request).items())
 
     def log_and_deliver(status: int, response: dict[str, Any]) -> None:
         outcome = Status(status).name

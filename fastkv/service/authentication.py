@@ -15,7 +15,7 @@ import math
 import os
 import time
 from base64 import b64decode
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -23,11 +23,12 @@ from typing import Any, NamedTuple, TypeVar
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.denials import admin_denied
+from fastkv._core.key_set import KeySet
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
-from fastkv.kv.auth import ADMIN, MAX_NAME_BYTES, AuthDocument, Role, Token, User
+from fastkv.kv.auth import ADMIN, MAX_NAME_BYTES, AuthDocument, Role, Token, User, changes_of
 from fastkv.node import Node
-from fastkv.service.logins import PREFIX, Logins, digest_of, user_of
+from fastkv.service.logins import LoginId, Logins, is_login, login_id, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.upgrade import legacy_logins
@@ -47,8 +48,11 @@ BAD_TOKEN = "invalid or expired token"
 BUSY = "too many password checks in progress; try again"
 RETRYABLE_FAILURES = {USERS_NOT_LOADED: Status.NO_LEADER, BUSY: Status.OVERLOADED}
 """The status for each failure that says nothing about the credentials."""
-MAX_PENDING_CHECKS = 64
-"""The maximum number of pending password checks. A failed check keeps its slot for a while, which limits guessing."""
+SPARE_CHECKS = 64
+"""A node queues this many more checks than its users have passwords, so only wrong passwords can fill the queue.
+
+A failed check keeps its place for a while, which limits guessing.
+"""
 FAILURE_DELAY_S = 0.25
 BOOTSTRAP_RETRY_S = 0.1
 TOKEN_RECHECK_S = 10.0
@@ -60,7 +64,15 @@ class _Login(NamedTuple):
 
     user: str
     stored: str
-    digest: bytes
+    id: LoginId
+
+
+class _Permissions(NamedTuple):
+    """The union of some roles, which all users with these roles share."""
+
+    role: Role
+    reads: KeySet
+    writes: KeySet
 
 
 class Authenticator:
@@ -78,6 +90,10 @@ class Authenticator:
         self._rate_limiters = rate_limiters
         self._bootstrap_caller = Caller("", Grants())
         """The caller that may create the first user of a cluster, and nothing else."""
+        self._permissions: dict[tuple[str, ...], _Permissions] = {}
+        """By the names of the roles."""
+        self._stored: set[str] = set()
+        """The hashes of all passwords."""
         self._callers: dict[str, Caller] = {}
         self._token_callers: dict[Token | _Login, Caller] = {}
         """Each token in use has a caller separate from its user's, which is revoked when the token expires."""
@@ -95,9 +111,23 @@ class Authenticator:
         node.guard.on_auth_change = self.reload
         self.reload()
 
-    def reload(self) -> None:
-        """Load the applied users and roles, and update the permissions of all callers."""
+    @property
+    def version(self) -> int:
+        """The version of `access`, for the field `if_version` of a change."""
+        return self._node.ingress.table.auth.version
+
+    def reload(self) -> bool:
+        """Load the applied users and roles, and update all callers. Return whether any client may have lost access."""
+        before = self.access
+        stored_before = self._stored
         self.access = AuthDocument.decode(self._node.guard.document)
+        self._stored = {stored for user in self.access.users.values() for stored in user.passwords}
+        self._verified = {digest: stored for digest, stored in self._verified.items() if stored in self._stored}
+        ends_logins = any(map(self.logins.may_exist_for, stored_before - self._stored))
+        if self.access.roles != before.roles:
+            self._permissions = {}
+        held = {user.roles for user in self.access.users.values()}
+        self._permissions = {roles: each for roles, each in self._permissions.items() if roles in held}
         self.loaded_at = time.monotonic()
         self._bootstrap_caller.rights = frozenset() if self.access.users else frozenset({"users"})
         for name in self._callers.keys() - self.access.users.keys():
@@ -105,29 +135,44 @@ class Authenticator:
         for token in self._token_callers.keys() - self.access.tokens.values():
             if not (isinstance(token, _Login) and self._is_current_password(token)):
                 self._revoke(self._token_callers.pop(token))
-        for caller in (*self._callers.values(), *self._token_callers.values()):
-            _apply_role(caller, self.access.effective_role(caller.name))
+        for caller in self._callers.values():
+            self._apply_roles(caller)
+        for caller in self._token_callers.values():
+            _copy_permissions(caller, self._callers[caller.name])
         guard, was_enabled = self._node.guard, self.enabled
         guard.requires_stamp = self.access.is_required and self._settings.allow_online
         guard.auth_required = self.enabled = self._settings.enabled or guard.requires_stamp
         for callback in self.on_switched if self.enabled != was_enabled else ():
             callback()
+        return ends_logins or self.access.without_passwords() != before.without_passwords()
+
+    def _apply_roles(self, caller: Caller) -> None:
+        assert caller.grants is not None, "every user has key permissions"
+        roles = self.access.users[caller.name].roles
+        if roles not in self._permissions:
+            role = self.access.union_of(roles)
+            self._permissions[roles] = _Permissions(role, KeySet(role.reads), KeySet(role.writes))
+        permissions = self._permissions[roles]
+        caller.grants.replace(permissions.reads, permissions.writes)
+        caller.rights = permissions.role.rights
+        caller.read_ranges = permissions.role.reads
+
+    def _passwords_of(self, name: str) -> tuple[str, ...]:
+        return self.access.users.get(name, User()).passwords
 
     def _is_current_password(self, login: _Login) -> bool:
-        user = self.access.users.get(login.user)
-        return user is not None and user.password == login.stored
+        return login.stored in self._passwords_of(login.user)
 
     def _revoke(self, caller: Caller) -> None:
         """Remove all permissions from a caller's open connections, even if its name is reused later."""
-        _apply_role(caller, Role())
+        _copy_permissions(caller, Caller(caller.name, Grants(caller.name), frozenset(), read_ranges=()))
         caller.revoked = True
         for callback in self.on_revoked:
             callback(caller)
 
     def _expire_tokens(self) -> None:
         """Revoke the callers of expired tokens, and schedule the next check."""
-        if self._expiry_timer is not None:
-            self._expiry_timer.cancel()
+        self._expiry_timer = None
         held = {caller for holder in self.holders for caller in holder()}
         left_s = {token: self._seconds_left(token, caller in held) for token, caller in self._token_callers.items()}
         if expired := [token for token, seconds in left_s.items() if seconds <= 0]:
@@ -136,16 +181,25 @@ class Authenticator:
                 self._revoke(self._token_callers.pop(token))
             self._node.watches.close()      # as after a permission change: authorized clients resume their watches
             self._node.ingress.request_wake()
-        if delays_s := [min(seconds, TOKEN_RECHECK_S) for seconds in left_s.values() if seconds < math.inf]:
-            self._expiry_timer = asyncio.get_running_loop().call_later(min(delays_s), self._expire_tokens)
+        self._check_expiry_within(min(left_s.values(), default=math.inf))
+
+    def _check_expiry_within(self, seconds: float) -> None:
+        if seconds == math.inf:
+            return
+        loop = asyncio.get_running_loop()
+        due = loop.time() + min(seconds, TOKEN_RECHECK_S)
+        if self._expiry_timer is None or due < self._expiry_timer.when():
+            if self._expiry_timer is not None:
+                self._expiry_timer.cancel()
+            self._expiry_timer = loop.call_at(due, self._expire_tokens)
 
     def _seconds_left(self, token: Token | _Login, is_held: bool) -> float:
         """Return the time until a token must be checked again; not positive if it has expired."""
         if isinstance(token, Token):
             return (token.ends_ms - self._node.time.unix_ms) / 1000 if token.ends_ms > 0 else math.inf
         if is_held:
-            self.logins.use(token.digest)
-        return self.logins.ttl_ms / 4000 if self.logins.is_valid(token.digest) else 0
+            self.logins.use(token.id)
+        return self.logins.ttl_ms / 4000 if self.logins.is_valid(token.id) else 0
 
     def caller_for(self, name: str) -> Caller | None:
         """Return the caller for a user name, or None if the user does not exist."""
@@ -154,7 +208,7 @@ class Authenticator:
         caller = self._callers.get(name)
         if caller is None:
             caller = self._callers[name] = Caller(name, Grants(name), frozenset(), self._rate_limiters.of(name))
-            _apply_role(caller, self.access.effective_role(name))
+            self._apply_roles(caller)
         return caller
 
     def authenticate(
@@ -177,7 +231,7 @@ class Authenticator:
         if not credentials:
             caller = self.caller_for(certificate_name) if certificate_name else None
             on_result(caller, "" if caller else "authentication required: pass a user and password, or a token")
-        elif scheme.lower() == "bearer" and credential.strip().startswith(PREFIX):
+        elif is_login(credentials):
             self._by_login_token(credential.strip(), on_result)
         elif scheme.lower() == "bearer":
             caller = self._by_token(credential.strip())
@@ -197,7 +251,7 @@ class Authenticator:
 
     def issue_login_token(self, name: str, password: str, done: Callable[[str], object]) -> None:
         """Pass `done` a token for a user who has just authenticated with `password`."""
-        stored = self.access.users[name].password
+        stored = self._verified[self._digest(name, password)]
         if self.logins.are_supported:
             self.logins.issue(name, stored, done)
         else:
@@ -205,33 +259,48 @@ class Authenticator:
 
     def _by_login_token(self, credential: str, on_result: AuthCallback) -> None:
         name = user_of(credential)
-        stored = self.access.users.get(name, User()).password
-        login = _Login(name, stored, digest_of(credential, stored))
+        candidates = [_Login(name, stored, login_id(credential, stored)) for stored in self._passwords_of(name)]
 
-        def accept() -> None:
-            self.logins.use(login.digest)
+        def accept(login: _Login) -> None:
+            self.logins.use(login.id)
             on_result(self._caller_for_token(login), "")
 
-        def on_verified(caller: Caller | None, reason: str) -> None:
+        def on_verified(login: _Login, caller: Caller | None, reason: str) -> None:
             if caller is not None and self._is_current_password(login):
-                accept()
+                accept(login)
             else:
                 on_result(None, BUSY if reason == BUSY else BAD_TOKEN)
 
-        if stored and self.logins.is_valid(login.digest):
-            accept()
-        elif stored and (content := legacy_logins.decrypt(credential, stored)) and self._node.time.now_ms < content[1]:
-            self._check_password(name, content[0], on_verified)
-        else:
-            on_result(None, BAD_TOKEN)
+        for login in candidates:
+            if self.logins.is_valid(login.id):
+                accept(login)
+                return
+        for login in candidates:
+            if (content := legacy_logins.decrypt(credential, login.stored)) and self._node.time.now_ms < content[1]:
+                self._check_password(name, content[0], partial(on_verified, login))
+                return
+        on_result(None, BAD_TOKEN)
 
     def _caller_for_token(self, token: Token | _Login) -> Caller | None:
         caller = self._token_callers.get(token)
         if caller is None and (user := self.caller_for(token.user)) is not None:
             caller = self._token_callers[token] = Caller(user.name, Grants(user.name), frozenset(), user.rate_limiter)
-            _apply_role(caller, self.access.effective_role(user.name))
-            self._expire_tokens()
+            _copy_permissions(caller, user)
+            self._check_expiry_within(self._seconds_left(token, is_held=False))
         return caller
+
+    def log_in(self, credentials: str, on_result: AuthCallback) -> None:
+        """Authenticate by a name and a password, even if clients do not have to."""
+        scheme, _, credential = credentials.partition(" ")
+        self._by_password(credential.strip(), SEPARATORS[scheme.lower()], on_result)
+
+    def has_removed_password(self, credentials: str) -> bool:
+        """Return whether credentials that this node has accepted have a password that is no longer valid."""
+        scheme, _, credential = credentials.partition(" ")
+        if scheme.lower() not in SEPARATORS:
+            return False
+        candidates = split_credentials(credential.strip(), SEPARATORS[scheme.lower()], self.access.users)
+        return not any(self._is_verified(each[0], self._digest(*each)) for each in candidates)
 
     def _by_password(self, credential: str, separator: str, on_result: AuthCallback) -> None:
         candidates = split_credentials(credential, separator, self.access.users)
@@ -258,8 +327,7 @@ class Authenticator:
         return hmac.digest(self._secret, f"{len(name)}:{name}{password}".encode(), "sha256")
 
     def _is_verified(self, name: str, digest: bytes) -> bool:
-        user, verified = self.access.users.get(name), self._verified.get(digest)
-        return user is not None and verified is not None and hmac.compare_digest(verified, user.password)
+        return self._verified.get(digest) in self._passwords_of(name)
 
     def _check_password(self, name: str, password: str, on_result: AuthCallback) -> None:
         digest = self._digest(name, password)
@@ -267,25 +335,26 @@ class Authenticator:
             on_result(self.caller_for(name), "")
         elif digest in self._pending:
             self._pending[digest].append(on_result)
-        elif len(self._pending) >= MAX_PENDING_CHECKS:
+        elif len(self._pending) >= len(self._stored) + SPARE_CHECKS:
             on_result(None, BUSY)
         else:
             self._pending[digest] = [on_result]
-            stored = self.access.users.get(name, User()).password
-            checked = self._on_thread(verify_password, stored, password)
-            checked.add_done_callback(lambda done: self._on_verified(name, password, stored, digest, done))
+            hashes = self._passwords_of(name)
+            checked = self._on_thread(partial(find_hash, hashes or ("",), password))
+            checked.add_done_callback(partial(self._on_verified, name, password, hashes))
 
-    def _on_verified(self, name: str, password: str, stored: str, digest: bytes, done: asyncio.Future[bool]) -> None:
-        user = self.access.users.get(name)
+    def _on_verified(self, name: str, password: str, hashes: tuple[str, ...], done: asyncio.Future[str]) -> None:
+        digest = self._digest(name, password)
+        current = self._passwords_of(name)
         if not done.cancelled() and isinstance(done.exception(), MemoryError):
             log.warning("cannot check a password: %s; raise the node's memory limit", done.exception())
             self._notify(digest, None, BUSY)
-        elif not done.cancelled() and user is not None and user.password != stored:
-            for on_result in self._pending.pop(digest):     # the new hash may be of the same password
-                self._check_password(name, password, on_result)
-        elif not done.cancelled() and done.result() and user is not None:
-            self._verified[digest] = stored
+        elif not done.cancelled() and done.result() in current:
+            self._verified[digest] = done.result()
             self._notify(digest, self.caller_for(name), "")
+        elif not done.cancelled() and not set(current) <= set(hashes):
+            for on_result in self._pending.pop(digest):     # a new hash may be of this password
+                self._check_password(name, password, on_result)
         else:
             asyncio.get_running_loop().call_later(FAILURE_DELAY_S, self._notify, digest, None, BAD_PASSWORD)
 
@@ -299,22 +368,31 @@ class Authenticator:
         if first and self.access.users:
             deliver(Status.CHANGE_REFUSED, {"error": "the cluster already has users; only an admin can add more"})
             return
-        password = request.get("password")
-        if not password or not isinstance(password, str):
+        try:
+            names = {name for name, _ in filter(None, map(_login_in, changes_of(request)))}
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, {"error": str(error)})
+            return
+        if not names:
             self._node.admin(request, deliver)
             return
+        hashes = {name: self._passwords_of(name) for name in names}
 
-        def hashed(done: asyncio.Future[str]) -> None:
+        def hashed(done: asyncio.Future[dict[str, Any]]) -> None:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "the node is shutting down; nothing was done"})
             elif error := done.exception():
                 deliver(Status.OVERLOADED, {"error": f"cannot hash the password: {error}; nothing was done"})
             elif not caller.has_permission("users"):       # permissions changed during the hashing
                 deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, "users").decode()})
-            else:
-                self._node.admin({**request, "password": done.result()}, deliver)
+            elif any(self._passwords_of(name) != hashes[name] for name in names):
+                self.admin(caller, request, deliver)
+            elif "set" in request:
+                self._node.admin(done.result(), deliver)
+            else:       # the leader may know another hash of this password, which would survive its removal
+                self._node.admin({"if_version": self.version, **done.result()}, deliver)
 
-        self._on_thread(hash_password, password).add_done_callback(hashed)
+        self._on_thread(partial(hash_request, request, hashes)).add_done_callback(hashed)
 
     def bootstrap_admin(self, path: str) -> None:
         """On the leader of a cluster without users, create the administrator from the file at `path`.
@@ -356,11 +434,11 @@ class Authenticator:
         if path == OFF:
             log.warning("%s", NO_USERS)
         else:
-            self._on_thread(read_first_line, path).add_done_callback(read)
+            self._on_thread(partial(read_first_line, path)).add_done_callback(read)
 
-    def _on_thread(self, work: Callable[..., T], *arguments: str) -> asyncio.Future[T]:
+    def _on_thread(self, work: Callable[[], T]) -> asyncio.Future[T]:
         self._pool = self._pool or ThreadPoolExecutor(1, "passwords")
-        return asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
+        return asyncio.get_running_loop().run_in_executor(self._pool, work)
 
     def renew_rate_limiters(self) -> None:
         """Give each caller its user's limiter again, after the limits have changed."""
@@ -380,10 +458,35 @@ def _fail_as_not_loaded(on_result: AuthCallback, caller: Caller | None, reason: 
     on_result(caller, reason and USERS_NOT_LOADED)
 
 
-def _apply_role(caller: Caller, role: Role) -> None:
+def _copy_permissions(caller: Caller, source: Caller) -> None:
     assert caller.grants is not None, "every user has key permissions"
-    caller.grants.replace(role.reads, role.writes)
-    caller.rights, caller.read_ranges = role.rights, role.reads
+    assert source.grants is not None, "every user has key permissions"
+    caller.grants.copy_from(source.grants)
+    caller.rights = source.rights
+    caller.read_ranges = source.read_ranges
+
+
+def _login_in(change: Mapping[str, Any]) -> tuple[str, str] | None:
+    """Return the user name and the password in a change, if it has a password."""
+    password = change.get("password")
+    return (str(change.get("name")), password) if password and isinstance(password, str) else None
+
+
+def hash_request(request: Mapping[str, Any], hashes: Mapping[str, Sequence[str]]) -> dict[str, Any]:
+    """Return a request with a hash in place of each password. This is slow, so call it on a thread.
+
+    A password that is among its user's `hashes` keeps that hash, and thus its login tokens.
+    """
+    logins = set(filter(None, map(_login_in, changes_of(request))))
+    found = {(name, secret): find_hash(hashes[name], secret) or hash_password(secret) for name, secret in logins}
+
+    def replace_password(change: Mapping[str, Any]) -> dict[str, Any]:
+        login = _login_in(change)
+        return dict(change) if login is None else {**change, "password": found[login]}
+
+    if "changes" in request:
+        return {**request, "changes": list(map(replace_password, changes_of(request)))}
+    return replace_password(request)
 
 
 def split_credentials(credential: str, separator: str, users: Container[str]) -> list[tuple[str, str]]:
@@ -430,6 +533,11 @@ def hash_password(password: str) -> str:
     from argon2 import PasswordHasher
 
     return PasswordHasher().hash(password)
+
+
+def find_hash(hashes: Sequence[str], password: str) -> str:
+    """Return the hash that a password matches, or an empty string. This is slow, so call it on a thread."""
+    return next((stored for stored in reversed(hashes) if verify_password(stored, password)), "")
 
 
 def verify_password(stored: str, password: str) -> bool:

@@ -10,11 +10,12 @@ import asyncio
 import secrets
 from collections.abc import Callable
 from hashlib import sha256
+from itertools import islice
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 from fastkv._core.codes import LOGINS_MIN_VERSION, Status
-from fastkv._core.redis.renew_logins import LOGIN, MAX_LOGINS, RENEW_LOGINS
+from fastkv._core.redis.renew_logins import LOGIN, RENEW_LOGINS, last_expiry_ms
 from fastkv.node import Node
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import UNRESTRICTED
@@ -25,17 +26,32 @@ PREFIX = "_"
 REUSE_SHARE = 6
 """For this fraction of the TTL, a user's logins at one node get the same token, so most need no write."""
 RETRY_S = 1.0
+GROUPS_MIN_VERSION = 11
+MAX_WRITES_PER_RETRY = 32
+"""Each write replaces the record of a group, so renewing all at once would delay other requests."""
+
+
+class LoginId(NamedTuple):
+    """Identifies a token. All those of a password are in one group."""
+
+    group: bytes
+    digest: bytes
 
 
 class _Issued(NamedTuple):
     token: str
-    stored: str
     reuse_until_ms: int
 
 
 def format_token(name: str, secret: str) -> str:
     """Return a user's token. It is sent in a header, so it must be one word of ASCII."""
     return f"{PREFIX}{quote(name, safe='@:')}.{secret}"
+
+
+def is_login(credentials: str) -> bool:
+    """Return whether credentials, as in HTTP's `Authorization`, are a login token."""
+    scheme, _, secret = credentials.partition(" ")
+    return scheme.lower() == "bearer" and secret.strip().startswith(PREFIX)
 
 
 def user_of(token: str) -> str:
@@ -48,17 +64,28 @@ def digest_of(token: str, stored: str) -> bytes:
     return sha256(f"{stored}\0{token}".encode(errors="replace")).digest()[:16]
 
 
+def login_id(token: str, stored: str) -> LoginId:
+    """Return the group and the digest of a token of a user whose password has the hash `stored`."""
+    return LoginId(_group_of(stored), digest_of(token, stored))
+
+
+def _group_of(stored: str) -> bytes:
+    return sha256(stored.encode()).digest()[:1]
+
+
 class Logins:
     """The tokens that this node has seen, and those of the cluster. Each lasts one to two TTLs after a use."""
 
     def __init__(self, node: Node, commands: RedisCommands, ttl_s: int) -> None:
         self._node, self._commands = node, commands
         self.ttl_ms = ttl_s * 1000
-        self._seen: dict[bytes, int] = {}
+        self._seen: dict[LoginId, int] = {}
         """The expiry of each token that this node has seen, which holds here even if it cannot be recorded."""
+        self._prune_at_count = 0
         self._issued: dict[str, _Issued] = {}
-        self._record, self._recorded = b"", dict[bytes, int]()
-        self._unrecorded: set[bytes] = set()
+        """The newest token for each password's hash."""
+        self._unrecorded: dict[bytes, set[LoginId]] = {}
+        """The tokens that this node has yet to renew, by group, oldest group first."""
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -66,38 +93,55 @@ class Logins:
         """Whether every node can check these tokens."""
         return self._node.versions.cluster >= LOGINS_MIN_VERSION
 
-    @property
-    def recorded(self) -> dict[bytes, int]:
-        """The expiry of each token as this node has applied it. Every change yields a new object."""
-        if (record := self._node.ingress.table.logins) is not self._record:
-            self._record, self._recorded = record, dict(LOGIN.iter_unpack(record))
-        return self._recorded
+    def _records_of(self, group: bytes) -> tuple[bytes, bytes]:
+        """Return the applied records that may have a group's tokens. Those of earlier releases have no group."""
+        records = self._node.ingress.table.logins
+        return records.get(group, b""), records.get(b"", b"")
+
+    def _recorded_ms(self, login: LoginId) -> int:
+        """Return the expiry of a token as this node has applied it, or 0."""
+        for record in self._records_of(login.group):
+            if (at := record.find(login.digest)) >= 0 and at % LOGIN.size == 0:
+                expiry_ms: int = LOGIN.unpack_from(record, at)[1]
+                return expiry_ms
+        return 0
+
+    def may_exist_for(self, stored: str) -> bool:
+        """Return whether any node may accept a token that was issued for the password with this hash."""
+        group = _group_of(stored)
+        if not self.are_supported or group in self._unrecorded:
+            return True
+        return last_expiry_ms(self._records_of(group)) > self._node.time.now_ms
 
     def issue(self, name: str, stored: str, done: Callable[[str], object]) -> None:
         """Pass `done` a token for a user, once the other nodes accept it or that has failed for now."""
-        now_ms, issued = self._node.time.now_ms, self._issued.get(name)
-        if issued is None or issued.stored != stored or issued.reuse_until_ms <= now_ms:
+        now_ms = self._node.time.now_ms
+        issued = self._issued.get(stored)
+        if issued is None or issued.reuse_until_ms <= now_ms:
             token = format_token(name, secrets.token_urlsafe(24))
-            issued = self._issued[name] = _Issued(token, stored, now_ms + self.ttl_ms // REUSE_SHARE)
-        digest = digest_of(issued.token, stored)
-        self.use(digest)
-        if digest in self.recorded or not self._node.leader:
+            issued = self._issued[stored] = _Issued(token, now_ms + self.ttl_ms // REUSE_SHARE)
+        login = login_id(issued.token, stored)
+        self.use(login)
+        if self._recorded_ms(login) or not self._node.leader:
             done(issued.token)
         else:
-            self._write(lambda: done(issued.token), digest)
+            self._write(login.group, lambda: done(issued.token), login)
 
-    def is_valid(self, digest: bytes) -> bool:
+    def is_valid(self, login: LoginId) -> bool:
         """Return whether a token has been issued and has not expired."""
-        return max(self._seen.get(digest, 0), self.recorded.get(digest, 0)) > self._node.time.now_ms
+        now_ms = self._node.time.now_ms
+        return self._seen.get(login, 0) > now_ms or self._recorded_ms(login) > now_ms
 
-    def use(self, digest: bytes) -> None:
+    def use(self, login: LoginId) -> None:
         """Extend a valid token."""
         now_ms = self._node.time.now_ms
-        if digest not in self._seen:
+        if len(self._seen) >= self._prune_at_count:
             self._seen = {each: expiry_ms for each, expiry_ms in self._seen.items() if expiry_ms > now_ms}
-        self._seen[digest] = now_ms + 2 * self.ttl_ms
-        if self.recorded.get(digest, 0) < now_ms + self.ttl_ms * 3 // 2:
-            self._unrecorded.add(digest)
+            self._issued = {stored: each for stored, each in self._issued.items() if each.reuse_until_ms > now_ms}
+            self._prune_at_count = 2 * len(self._seen) + 2
+        self._seen[login] = now_ms + 2 * self.ttl_ms
+        if self._recorded_ms(login) < now_ms + self.ttl_ms * 3 // 2:
+            self._unrecorded.setdefault(login.group, set()).add(login)
             self._schedule()
 
     def _schedule(self) -> None:
@@ -105,25 +149,27 @@ class Logins:
             self._timer = asyncio.get_running_loop().call_later(min(RETRY_S, self.ttl_ms / 4000), self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer, now_ms = None, self._node.time.now_ms
-        self._unrecorded = {digest for digest in self._unrecorded if self._seen.get(digest, 0) > now_ms}
-        if self._unrecorded and self.are_supported:
-            self._write(lambda: None, *list(self._unrecorded)[:MAX_LOGINS])
+        self._timer = None
+        for group in list(islice(self._unrecorded, MAX_WRITES_PER_RETRY)) if self.are_supported else ():
+            self._write(group, lambda: None)
         self._schedule()
 
-    def _write(self, then: Callable[[], object], *digests: bytes) -> None:
-        """Record the expiry of these tokens. After a failure, the timer tries again."""
-        renewed = b"".join(LOGIN.pack(digest, self._seen[digest]) for digest in digests)
-        self._unrecorded.difference_update(digests)
+    def _write(self, group: bytes, then: Callable[[], object], *more: LoginId) -> None:
+        """Record the expiry of a group's unrecorded tokens, and of `more`. After a failure, the timer tries again."""
+        now_ms = self._node.time.now_ms
+        logins = [each for each in {*self._unrecorded.pop(group, ()), *more} if self._seen.get(each, 0) > now_ms]
+        renewed = b"".join(LOGIN.pack(each.digest, self._seen[each]) for each in logins)
 
         def done(status: int) -> None:
-            if status != Status.OK:
-                self._unrecorded.update(digests)
+            if status != Status.OK and logins:
+                self._unrecorded.setdefault(group, set()).update(logins)
                 self._schedule()
             then()
 
-        command = CommandRequest([[RENEW_LOGINS, b"%d" % self._node.time.now_ms, renewed]])
-        self._commands.write(UNRESTRICTED, command, lambda reply: done(reply.status))
+        words = [RENEW_LOGINS, b"%d" % now_ms, renewed]
+        if self._node.versions.cluster >= GROUPS_MIN_VERSION:
+            words.append(group)
+        self._commands.write(UNRESTRICTED, CommandRequest([words]), lambda reply: done(reply.status))
 
     def close(self) -> None:
         """Stop recording."""

@@ -31,7 +31,7 @@ from fastkv.service.diagnostics import reports
 from fastkv.service.encoded import EncodedService
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
-from fastkv.service.logins import Logins
+from fastkv.service.logins import Logins, is_login
 from fastkv.service.maintenance import Defragment, Maintenance
 from fastkv.service.message_gaps import MessageGaps
 from fastkv.service.peer_requests import Links, PeerRequests
@@ -114,7 +114,7 @@ class NodeService:
         self.shards.on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
         self.backup_reports = BackupReports(directory)
         node.admin_handlers["backup_claim"] = self.backup_reports.claim
-        self.cross_shard = CrossShardService(config.limits, self.kv, self.shards, forwarder)
+        self.cross_shard = CrossShardService(config, self.kv, self.shards, forwarder, self.authenticator)
         self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 
     def _set_rate_limits(self) -> None:
@@ -146,13 +146,13 @@ class NodeService:
         On failure, `on_result(caller, reason)` receives None and the reason. It may be called before this returns.
         """
         authenticator = self.authenticator
-        access, logins = authenticator.access, authenticator.logins.recorded
+        access = authenticator.access
 
         def checked(caller: Caller | None, reason: str) -> None:
             def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
                 if status != Status.OK:
                     on_result(None, USERS_NOT_LOADED)
-                elif authenticator.access is access and authenticator.logins.recorded is logins:
+                elif authenticator.access is access and not is_login(credentials):
                     on_result(caller, reason)
                 else:
                     authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
@@ -253,6 +253,8 @@ class NodeService:
 
         if action in ("access", "usage") and not self.auth_enabled:
             self.catch_up.then(partial(confirmed, Status.OK, 0, 0, b""))
+        elif action == "rules" and not self.auth_enabled:   # passwords are compared with this node's hashes
+            self.encoded.confirm(confirmed)
         else:
             self.encoded.confirm_permissions(confirmed)
 

@@ -67,6 +67,8 @@ class Description:
     """The clusters that the node knows to claim a slot of another."""
     is_unsubscribing: bool = False
     """Whether the node's subscribers of moved shard channels have yet to reach their new shard."""
+    protocol_version: int = 0
+    """The cluster's protocol version. Release 0.5 does not report it."""
 
     @property
     def shards(self) -> list[Shard]:
@@ -119,6 +121,7 @@ class Description:
             responding=tuple(field(fields, "responding", list, [])),
             conflicting=tuple(map(Shard.from_json, field(fields, "conflicting", list, []))),
             is_unsubscribing=field(fields, "is_unsubscribing", bool, False),
+            protocol_version=field(fields, "protocol_version", int, 0),
         )
 
 

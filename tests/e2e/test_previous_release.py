@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,6 +23,7 @@ from tests.faults.stale_reads import StaleReadChecker
 from tests.fixtures import checkouts, features, redis_state
 from tests.fixtures.release import PREVIOUS, SMALL, digest, unpack
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.framework.security import change
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 
@@ -103,6 +105,38 @@ def use_what_version_9_changes(cluster: Cluster) -> None:
             assert call("PUBSUB", "NUMSUB", "channel") == [b"channel", 0]
             assert call("PUBLISH", "channel", "message") == 0
             assert b"id=" in call("CLIENT", "LIST")
+
+
+@pytest.mark.parametrize("release", ["0.5.0"], indirect=True)
+def test_a_second_password_and_large_roles_wait_for_the_last_upgrade(cluster: Cluster) -> None:
+    new, *others = cluster
+    change(cluster, set="user", name="web", password="old")
+    change(cluster, set="role", name="many", read=[f"{number}/*" for number in range(65)])
+    added = {"add": "password", "name": "web", "password": "s3cret"}
+    assigned = {"set": "user", "name": "web", "roles": ["many"]}
+    assert new.stop() == 0
+    new.start()
+    wait_until_caught_up(cluster, new)
+    for leader in others[0], new:
+        with fastkv.connect(cluster.endpoints, timeout=60) as kv:
+            if cluster.leader() is not leader:
+                kv.admin({"do": "transfer", "to": leader.node_id})
+        eventually(lambda leader=leader: all(node.health()["leader"] == leader.node_id for node in cluster))
+        for node, request in product(cluster, (added, assigned)):
+            with pytest.raises((fastkv.Unsupported, fastkv.InvalidRequest, fastkv.ChangeRefused)):
+                change([node], **request)
+    for node in others:
+        assert node.stop() == 0
+        node.start()
+        wait_until_caught_up(cluster, node)
+    for node in cluster:
+        features.wait_for_version(node, PROTOCOL_VERSION)
+    change(cluster, **added)
+    change(cluster, **assigned)
+    for node, password in product(cluster, ("old", "s3cret")):
+        with raw_redis(node) as call:
+            assert call("AUTH", "web", password) == b"OK"
+        assert "s3cret" not in node.log_path.read_text()
 
 
 @pytest.mark.parametrize("release", ["0.3.0"], indirect=True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Kind
+from fastkv._core.key_set import KeySet
+from fastkv._core.log.as_user import user_id_of
 from fastkv.kv.auth import (
     ADMIN,
     ALL_KEYS,
@@ -79,6 +81,12 @@ def test_tokens_are_removed_with_their_user() -> None:
         ({"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}, "user bob not found"),
         ({"set": "token", "name": "t1", "user": "root", "sha256": "secret"}, "SHA-256"),
         ({"set": "everything", "name": "x"}, 'exactly one of "set" and "remove" is required'),
+        ({"add": "password", "name": "bob", "password": "x"}, "user bob not found"),
+        ({"add": "password", "name": "root"}, '"password" is required'),
+        ({"add": "user", "name": "root", "password": "x"}, '"add" must be "password"'),
+        ({"add": "password", "set": "user", "name": "root", "password": "x"}, "cannot be combined"),
+        ({"remove": "password", "name": "root", "password": "x"}, "password not found"),
+        ({"changes": ["x"]}, "must be a list of objects"),
         ({"name": "x"}, 'exactly one of "set" and "remove" is required'),
     ],
 )
@@ -102,17 +110,46 @@ def test_a_cursor_cannot_escape_the_requested_range(reverse: bool) -> None:
     assert keys_of(page) == [b"m2"]
 
 
-def test_no_user_gets_more_ranges_than_the_front_end_supports() -> None:
+def test_more_ranges_than_fit_inline_need_the_newest_protocol_version() -> None:
     keys = [f"key-{number}" for number in range(65)]
     access = apply_change(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
     access = apply_change(access, {"set": "role", "name": "one", "read": keys[64:]})
     access = apply_change(access, {"set": "user", "name": "bob", "roles": ["many"]})
+    assert access.min_version == 3
     for asked in (
         {"set": "role", "name": "many", "write": keys},
         {"set": "user", "name": "bob", "roles": ["many", "one"]},
+        {"set": "role", "name": "one", "read": [{"keys": "a*", "db": "*"}]},
+        {"add": "password", "name": "root", "password": "another"},
     ):
-        with pytest.raises(AuthChangeRefusedError, match="user bob exceed the key range limits: at most 64"):
-            apply_change(access, asked)
+        assert apply_change(access, asked).min_version == 11
+
+
+def test_passwords_are_added_and_removed_one_at_a_time() -> None:
+    def passwords_after(*changes: dict[str, str]) -> tuple[str, ...]:
+        access = apply_change(FOUNDED, {"changes": [{"name": "root", **change} for change in changes]})
+        return AuthDocument.decode(access.encode()).users["root"].passwords
+
+    added = {"add": "password", "password": "new"}
+    assert passwords_after(added, added, {"set": "user"}) == ("$argon2id$x", "new")
+    assert passwords_after(added, {"remove": "password", "password": "$argon2id$x"}) == ("new",)
+    assert passwords_after(added, {"set": "user", "password": "only"}) == ("only",)
+    assert passwords_after(added, {"remove": "passwords"}) == ()
+
+
+def test_the_state_machine_finds_the_keys_of_a_user_in_the_document() -> None:
+    access = apply_change(FOUNDED, {"set": "role", "name": "a", "read": ["\udcff*", {"keys": "k", "db": 3}]})
+    access = apply_change(access, {"set": "role", "name": "b", "write": ["w*", {"channels": "news"}]})
+    access = apply_change(access, {"set": "user", "name": "bob", "roles": ["a", "b"]})
+    machine = Harness()
+    for version, document in enumerate([access, apply_change(access, {"remove": "role", "name": "a"})]):
+        machine.apply(rules(version, document.encode()))
+        for name in "root", "bob", "stranger":
+            role = document.effective_role(name)
+            found = machine.machine.table.auth.keys_of(user_id_of(name))
+            assert [each.internal_ranges for each in found] == [
+                KeySet(ranges).internal_ranges for ranges in (role.reads, role.writes)
+            ]
 
 
 def role_with(*reads: object) -> AuthDocument:

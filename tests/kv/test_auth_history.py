@@ -7,7 +7,7 @@ from itertools import count, permutations
 
 import pytest
 
-from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change, exceeds_range_limits
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.auth_history import Stamp, begin_history, has_history, merge, record_change
 
 DEPLOYMENT = "shop"
@@ -61,14 +61,14 @@ def test_a_removal_wins_over_a_later_update_and_takes_new_tokens_along(base):
 def test_a_user_can_be_created_again(base):
     removed = changed(base, "b", remove="user", name="bob")
     again = changed(removed, "a", set="user", name="bob", password="new")
-    assert [users(merged(again, old))["bob"].password for old in (base, removed)] == ["new", "new"]
+    assert [users(merged(again, old))["bob"].passwords for old in (base, removed)] == [("new",), ("new",)]
 
 
 def test_the_later_update_wins_even_after_a_clock_went_back(base):
     ahead = changed(base, "a", 10**12, set="user", name="bob", password="1")
     later = changed(ahead, "b", 5, set="user", name="bob", password="2")
     concurrent = changed(base, "c", 10**11, set="user", name="bob", password="3")
-    assert users(merged(merged(ahead, concurrent), later))["bob"].password == "2"
+    assert users(merged(merged(ahead, concurrent), later))["bob"].passwords == ("2",)
 
 
 def test_a_document_without_this_history_is_older(base):
@@ -86,23 +86,16 @@ def test_a_history_that_began_on_an_old_backup_yields_to_the_original():
     original = begin_history(apply_change(AuthDocument.decode(plain("eve", "carol")), demotion).encode(), DEPLOYMENT)
     restored = changed(begin_history(plain("eve", "gone"), DEPLOYMENT, from_backup=True), "a2", set="user", name="dave")
     result = merged(original, restored)
-    assert {name: user.password for name, user in users(result).items()} == {"eve": "new", "carol": "", "dave": ""}
+    assert {name: user.passwords for name, user in users(result).items()} == {"eve": ("new",), "carol": (), "dave": ()}
     assert merged(result, restored) == merged(result, original) == result
 
 
-def test_two_changes_never_add_up_to_ranges_that_a_node_cannot_load(base):
-    def role(prefix, size):
-        return {"set": "role", "name": prefix, "read": [f"{prefix}{number}" for number in range(size)]}
-
-    def is_too_large(size):
-        return exceeds_range_limits(apply_change(AuthDocument(), role("x", size)).roles["x"])
-
-    size = next(1 << bits for bits in range(20) if is_too_large(2 << bits))
-    start = changed(changed(base, "a", **role("x", size)), "a", **role("y", 0))
-    assigned = changed(start, "a", set="user", name="bob", roles=["x", "y"])
-    result = merged(assigned, changed(start, "b", **role("y", size)))
-    assert users(result)["bob"].roles == ()
-    assert merged(result, assigned) == result
+def test_the_passwords_of_a_user_are_merged_with_it(base):
+    one = changed(base, "a", set="user", name="bob", password="old")
+    both = changed(one, "b", add="password", name="bob", password="new")
+    assert users(merged(one, both))["bob"].passwords == ("old", "new")
+    rotated = changed(both, "a", remove="password", name="bob", password="old")
+    assert [users(merged(rotated, older))["bob"].passwords for older in (one, both)] == [("new",), ("new",)]
 
 
 def test_removed_tokens_leave_nothing_behind(base):

@@ -11,6 +11,7 @@ from fastkv.kv.auth import AuthDocument, apply_change
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins
 from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.version import PROTOCOL_VERSION
 
 PASSWORD = "geheim: ü"
 HASH = hash_password(PASSWORD)
@@ -35,6 +36,7 @@ def known_users(*changes: dict[str, Any]) -> AuthDocument:
 
 def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
     node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
-    node.ingress = SimpleNamespace(table=SimpleNamespace(logins=b""))
+    node.ingress = SimpleNamespace(table=SimpleNamespace(logins={}))
+    node.versions = SimpleNamespace(cluster=PROTOCOL_VERSION)
     logins = Logins(node, None, 3600)
     return Authenticator(node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True))

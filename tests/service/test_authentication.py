@@ -9,8 +9,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from argon2 import PasswordHasher
 
-from fastkv.kv.auth import AuthDocument
+from fastkv.kv.auth import AuthDocument, User
 from fastkv.service import authentication
 from fastkv.service.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_password, hash_token
 from fastkv.service.principal import UNRESTRICTED, Caller
@@ -74,8 +75,41 @@ def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch:
         for name in ("alice", "nobody"):
             assert await ask(users, basic(name, "guess")) == (None, BAD_PASSWORD)
         assert len(checked) == 3
-        monkeypatch.setattr(authentication, "MAX_PENDING_CHECKS", 0)
+        monkeypatch.setattr(authentication, "SPARE_CHECKS", -1)
         assert await ask(users, basic("alice", "another")) == (None, BUSY)
+        users.close()
+
+    asyncio.run(scenario())
+
+
+def test_the_right_passwords_of_all_users_can_await_verification(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+    hasher = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
+    names = [f"user-{number}" for number in range(640)]
+    users = made(AuthDocument({name: User((hasher.hash(name),)) for name in names}))
+
+    async def scenario() -> None:
+        answers = await asyncio.gather(*(ask(users, basic(name, name)) for name in names * 2))
+        assert [caller and caller.name for caller, _ in answers] == names * 2
+        guesses = await asyncio.gather(*(ask(users, basic(names[0], f"guess {number}")) for number in range(1000)))
+        assert [reason for _, reason in guesses].count(BAD_PASSWORD) == len(names) + authentication.SPARE_CHECKS
+        users.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_password_that_is_removed_during_its_check_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+    hasher = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
+    old, new = hasher.hash("old"), hasher.hash("new")
+    users = made(AuthDocument({"web": User((old, new))}))
+
+    async def scenario() -> None:
+        asking = [asyncio.create_task(ask(users, basic("web", password))) for password in ("old", "new")]
+        await asyncio.sleep(0)
+        users._node.guard.document = AuthDocument({"web": User((new,))}).encode()  # type: ignore[misc]
+        users.reload()
+        assert await asyncio.gather(*asking) == [(None, BAD_PASSWORD), (users.caller_for("web"), "")]
         users.close()
 
     asyncio.run(scenario())

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 
 import pytest
+import redis
 
 import fastkv
-from tests.framework.clients import PASSWORD, Login, binary_client
+from tests.framework.clients import PASSWORD, Login, binary_client, redis_client
 from tests.framework.cluster import eventually
-from tests.framework.security import add_user
+from tests.framework.security import add_user, change
 from tests.shards.deployment import Deployment, users
 
 pytestmark = pytest.mark.e2e
@@ -21,9 +22,9 @@ def deployment(tmp_path):
         yield made
 
 
-def can_log_in(cluster, name):
+def can_log_in(cluster, name, password=PASSWORD):
     try:
-        with binary_client(cluster.leader(), Login(name, PASSWORD)) as kv:
+        with binary_client(cluster.leader(), Login(name, password)) as kv:
             return bool(kv.status())
     except fastkv.Unauthenticated:
         return False
@@ -110,3 +111,39 @@ def test_a_restored_and_an_empty_cluster_join_together(tmp_path):
         assert "these shards: b, c" in deployment.refusal("user", "remove", "bob", "--endpoints", a2.endpoints)
         deployment.run("shard", "init", a2.endpoints, b.endpoints, e.endpoints, "--destroyed", "c")
         assert users(a2) == users(b) == users(e) == {"admin", "shards"}
+
+
+@pytest.mark.long
+def test_a_rotation_reaches_all_shards_and_their_backups(deployment):
+    a, b = deployment.start(a=1, b=1)
+    with redis_client(b.leader()) as client:
+        client.execute_command("ACL", "SETUSER", "web", "on", ">old", "~k:*", "+@all")
+        client.execute_command("ACL", "SETUSER", "web", f">{PASSWORD}")
+    backup = deployment.save(a)
+    with binary_client(a.leader(), Login("web", "old")) as kv:
+        assert kv.status()
+        change(b, remove="password", name="web", password="old")
+        assert kv.delete_prefix("k:") == 0, "an open connection still reaches the other shard"
+    for cluster in a, b:
+        assert (can_log_in(cluster, "web", "old"), can_log_in(cluster, "web")) == (False, True)
+
+    a.close()
+    with redis_client(b.leader()) as client, pytest.raises(redis.ResponseError, match="not reached these shards: a"):
+        client.execute_command("ACL", "SETUSER", "web", ">third")
+    (a2 := deployment.restore(backup, deployment.add("a2"))).start()
+    assert (can_log_in(a2, "web", "old"), can_log_in(a2, "web")) == (True, True)
+    deployment.run("shard", "init", a2.endpoints, b.endpoints)
+    assert [can_log_in(a2, "web", password) for password in ("old", PASSWORD, "third")] == [False, True, True]
+
+
+@pytest.mark.long
+def test_no_shard_gets_users_that_another_cannot_load(deployment):
+    a, b = deployment.add("a"), deployment.add("b", cluster={"protocol_version": 10})
+    for cluster in a, b:
+        cluster.start()
+    deployment.run("shard", "init", a.endpoints, b.endpoints)
+    deployment.wait_until_serving(a, b)
+    with pytest.raises(fastkv.Unsupported, match="all nodes of all shards"):
+        change(a, add="password", name="admin", password="new")
+    change(a, set="user", name="web", password="new")
+    assert can_log_in(b, "web", "new")

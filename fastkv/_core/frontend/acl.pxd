@@ -2,7 +2,9 @@
 
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.key_set cimport KeySet
 from fastkv._core.operations cimport Command, Operation
+from fastkv._core.state.auth_state cimport AuthState
 
 
 # The keys in [start, end); an empty `end` is unbounded. The bytes are borrowed.
@@ -21,19 +23,12 @@ cdef struct Denial:
     int missing                 # the KeyAccess flags that the user lacks
 
 
-cdef enum:
-    MAX_RANGES = 64
-
-
 cdef class Grants:
-    cdef KeyRange[MAX_RANGES] reads     # internal keys
-    cdef KeyRange[MAX_RANGES] writes
-    cdef int read_count
-    cdef int write_count
-    cdef tuple merged_ranges    # keeps alive the bytes that the ranges point to
+    cdef KeySet reads
+    cdef KeySet writes
     cdef readonly uint64_t user_id
     cdef bytes user             # the user id and write ranges, encoded for ENTRY_AS_USER
-    cdef bytes encoded          # all ranges, for the leader that executes the user's Redis commands
+    cdef bytes encoded          # the ranges or the user id, for the leader that executes the user's Redis commands
 
     cdef bint may_read(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Check every key and range that a command touches, in both branches of a transaction. The command must have passed
@@ -43,8 +38,9 @@ cdef class Grants:
     cdef bint allow_range(self, int access, uint8_t db, KeyRange keys, Denial* denial) noexcept nogil
     cdef bint allow_key(
         self, int access, uint8_t db, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil
-    cdef int store(self, tuple merged_ranges) except -1
 
 
 # Rebuild the ranges of a user from `Grants.encoded`. Raises ValueError if it is invalid.
 cdef Grants decode_grants(bytes encoded)
+# Return the current ranges of the user that `Grants.encoded` names, or None if it has the ranges themselves.
+cdef Grants look_up_grants(const uint8_t* encoded, Py_ssize_t nbytes, AuthState auth)

@@ -4,7 +4,7 @@
 
 Each range is `u16 start length | u16 end length | start | end`, and an empty end is unbounded. The ranges are the
 internal keys that the user may write; `node/requests/auth_guard.py` ensures that they are still valid at the entry's
-place in the log.
+place in the log. Without ranges, those in the auth document at that place apply.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE

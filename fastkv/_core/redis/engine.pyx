@@ -7,7 +7,7 @@ from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u32, store_u32
-from fastkv._core.frontend.acl cimport Grants, decode_grants
+from fastkv._core.frontend.acl cimport Grants, decode_grants, look_up_grants
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.record cimport record_type, record_value
@@ -104,6 +104,7 @@ cdef class Engine:
             keys, value_limit_bytes=self.context.value_limit_bytes, client_limit_bytes=self.client_limit_bytes,
             databases=self.context.databases, seed=self.context.random())
         copy.context.shared = self.context.shared
+        keys.auth = self.workspace.table.auth
         return copy
 
     @property
@@ -213,6 +214,9 @@ cdef class Engine:
         self.reply.protocol, c.no_touch = client.protocol, client.flags & NO_TOUCH
         if not grants.nbytes:
             c.grants = None
+        elif (named := look_up_grants(grants.at, grants.nbytes, self.workspace.table.auth)) is not None:
+            c.grants = named
+            self.last_grants = b""
         elif c.grants is None or not are_equal(grants, borrow(self.last_grants)):
             self.last_grants = key_bytes(grants)
             c.grants = self.known_grants.get(self.last_grants)

@@ -17,8 +17,8 @@ cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint16_t, uint32_t, uint8_t
 
-from fastkv._core.codes cimport PRIVATE_DB, Status
-from fastkv._core.frontend.acl cimport Denial, KeyRange
+from fastkv._core.codes cimport Status
+from fastkv._core.frontend.acl cimport KeyRange
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.recv_buffer cimport READ_BYTES
@@ -27,7 +27,6 @@ from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.frontend.resp cimport Argument, RequestReader
 from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
-from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.client_state cimport ClientState, OFF
 from fastkv._core.redis.command_ingress cimport CommandIngress
@@ -527,14 +526,12 @@ cdef class RedisConnection(Dispatcher):
 
     cdef bint offer(self, KeyRange channel, bytes message, Py_ssize_t limit_bytes) except -1:
         """Send a pub/sub message at the end of the iteration. Return False to leave it to the session."""
-        cdef Denial denial
         if self.out.length > min(limit_bytes, <Py_ssize_t>MAX_PUSHED_BYTES):
             self.send()
         if self.phase != SERVING or self.waits_for == OWNER or self.queued:
             return False
-        if self.grants is not None and not (
-                self.grants.allow_range(KeyAccess.READS, 0, channel, &denial)
-                or self.grants.allow_range(KeyAccess.READS, PRIVATE_DB, channel, &denial)):
+        if self.grants is not None and not self.grants.reads.has_channels(
+                Key(channel.start, channel.start_len), Key(channel.end, channel.end_len)):
             return False
         self.out.put(message, len(message))
         if not self.marked:

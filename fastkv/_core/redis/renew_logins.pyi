@@ -1,9 +1,11 @@
+from collections.abc import Iterable
 from struct import Struct
 
 from fastkv._core.redis.context import Context
 
 RENEW_LOGINS: bytes
 LOGIN: Struct
-MAX_LOGINS: int
+MAX_UNGROUPED_LOGINS: int
 
+def last_expiry_ms(records: Iterable[bytes]) -> int: ...
 def renew_logins(c: Context, arguments: list[bytes]) -> bool: ...

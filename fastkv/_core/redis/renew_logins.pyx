@@ -1,8 +1,10 @@
 """The internal command that records login tokens (`service/logins.py`). It is not in the command table.
 
-    RENEW_LOGINS now logins         `now` is the cluster time in decimal, and `logins` is like the record
+    RENEW_LOGINS now logins [group]     `now` is the cluster time in decimal, and `logins` is like a record
 
-The logins are one record in the private key space: `16-byte digest | u64 expiry in cluster time` for each.
+A record in the private key space has `16-byte digest | u64 expiry in cluster time` for each login, latest first. Each
+group, which is one byte, has its own record, so that a login does not rewrite all others. Before protocol version 11,
+there is only the record without a group.
 """
 
 from fastkv._core.redis.context cimport Context
@@ -13,18 +15,25 @@ from struct import Struct
 
 RENEW_LOGINS = b"logins:renew"
 LOGIN = Struct("<16sQ")
-MAX_LOGINS = 10_000
+MAX_UNGROUPED_LOGINS = 10_000
 """Beyond this number, those that expire first are dropped."""
+
+
+def last_expiry_ms(records):
+    """Return the latest expiry in these records, or 0. An expired login stays until its record is written again."""
+    return max([LOGIN.unpack_from(record)[1] for record in records if record], default=0)
 
 
 def renew_logins(Context c not None, list arguments not None):
     """Execute RENEW_LOGINS, as `Context.run` does."""
-    _, now, renewed = arguments
-    now_ms = int(now)
-    by_expiry = sorted([*LOGIN.iter_unpack(c.workspace.read(LOGINS_KEY) or b""), *LOGIN.iter_unpack(renewed)],
-                       key=itemgetter(1))
+    now_ms = int(arguments[1])
+    group = b"".join(arguments[3:])
+    stored = c.workspace.read(LOGINS_KEY + group) or b""
+    by_expiry = sorted([*LOGIN.iter_unpack(stored), *LOGIN.iter_unpack(arguments[2])], key=itemgetter(1))
     latest = {digest: expiry_ms for digest, expiry_ms in by_expiry if expiry_ms > now_ms}
-    kept = sorted(latest.items(), key=itemgetter(1), reverse=True)[:MAX_LOGINS]
-    c.workspace.write(LOGINS_KEY, b"".join([LOGIN.pack(*login) for login in kept]))
+    kept = sorted(latest.items(), key=itemgetter(1), reverse=True)[:None if group else MAX_UNGROUPED_LOGINS]
+    c.workspace.write(LOGINS_KEY + group, b"".join([LOGIN.pack(*login) for login in kept]))
+    if group and 0 < last_expiry_ms([c.workspace.read(LOGINS_KEY)]) <= now_ms:
+        c.workspace.write(LOGINS_KEY, b"")
     c.reply.ok()
     return True

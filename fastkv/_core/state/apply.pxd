@@ -7,7 +7,6 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
-from fastkv._core.state.auth_state cimport AuthState
 from fastkv._core.state.changes.compaction cimport Compaction
 from fastkv._core.state.changes.history cimport Cause
 from fastkv._core.state.effects cimport EffectsReader
@@ -32,7 +31,6 @@ cdef class Table(Keyspace):
     cdef HashPoints points
     cdef Sessions sessions
     cdef IdempotencyKeys idempotency_keys
-    cdef readonly AuthState auth          # users, roles and tokens
     cdef Compaction compaction
     cdef readonly ShardState shard
     cdef object system_state              # everything stored besides keys; see system_records.pyx

@@ -3,7 +3,6 @@ from typing import Any
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.state.auth_state import AuthState
 from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.effects import EffectsReader
 from fastkv._core.state.keyspace import Keyspace
@@ -19,7 +18,6 @@ class CorruptEntry(AssertionError): ...
 class Table(Keyspace):
     applied_index: int
     expired_count: int
-    auth: AuthState
     shard: ShardState
     effects: EffectsReader
     def __init__(

@@ -64,6 +64,7 @@ cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
 cdef uint64_t LEASE_ID_STRIDE = <uint64_t>1 << 42
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
+cdef tuple LOGIN_GROUPS = (b"", *[bytes([group]) for group in range(256)])
 
 SLICE_WORK = 16 << 20
 """The default of `Table.slice_work`. It takes about 10 ms."""
@@ -143,12 +144,14 @@ cdef class Table(Keyspace):
         (self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts,
          self.compaction, self.shard) = self.system_state
         self.slots = self.shard.slots
-        self.lease_access = LeaseAccess(self.leases)
+        self.lease_access = LeaseAccess(self.leases, self.auth)
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
         self.load_usage()
-        logins = self.store_get(LOGINS_KEY) if self.key_counts.counts[<int>PRIVATE_DB] else None
-        self.logins = (logins or b"")[RECORD_HEADER_BYTES:]
+        self.logins = {}
+        for group in LOGIN_GROUPS if self.key_counts.counts[<int>PRIVATE_DB] else ():
+            if (logins := self.store_get(LOGINS_KEY + group)) is not None:
+                self.logins[group] = logins[RECORD_HEADER_BYTES:]
         self.data_hash = 0
         self.data_hash = state_hash - self.hash_now()
         self.points = HashPoints()

@@ -1,11 +1,14 @@
 from collections.abc import Iterable
 
+from fastkv._core.key_set import KeySet
+
 KEY: bytes
 
 class AuthState:
     version: int
     document: bytes
     digest: int
+    def keys_of(self, user_id: int) -> tuple[KeySet, KeySet]: ...
     def records(self) -> list[tuple[bytes, bytes]]: ...
     def take_changes(self) -> list[tuple[bytes, bytes]]: ...
     def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> None: ...

@@ -8,9 +8,21 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.cursor cimport load_u64
+from fastkv._core.key_set cimport KeySet
 from fastkv._core.state.digest cimport digest_record
 
+import json
+
+from fastkv._core.log.as_user import user_id_of
+
 KEY = b"A"
+cdef dict BUILT_IN_ROLES = {"admin": {"reads": [["", ""]], "writes": [["", ""]]}}
+
+
+cdef KeySet union_of(list roles, str access):
+    return KeySet([
+        (each[0].encode("latin-1"), each[1].encode("latin-1"), *each[2:]) for role in roles for each in role[access]
+    ])
 
 
 cdef class AuthState:
@@ -28,10 +40,24 @@ cdef class AuthState:
     cdef int set_document(self, uint64_t version, bytes document) except -1:
         cdef bytes record = version.to_bytes(8, "little") + document
         self.version, self.document = version, document
+        self.roles = None
         self.digest = digest_record(
             <const uint8_t*>PyBytes_AS_STRING(KEY), 1, <const uint8_t*>PyBytes_AS_STRING(record),
             PyBytes_GET_SIZE(record))
         return 0
+
+    cpdef tuple keys_of(self, uint64_t user_id):
+        """Return what a user may read, and may write. Both are empty for an unknown user."""
+        if self.roles is None:
+            fields = json.loads(self.document or b'{"users": {}, "roles": {}}')
+            self.role_names = {user_id_of(name): tuple(user["roles"]) for name, user in fields["users"].items()}
+            self.keys_by_role_names = {}
+            self.roles = fields["roles"] | BUILT_IN_ROLES
+        names = self.role_names.get(user_id, ())
+        if names not in self.keys_by_role_names:
+            roles = [self.roles[name] for name in names if name in self.roles]
+            self.keys_by_role_names[names] = (union_of(roles, "reads"), union_of(roles, "writes"))
+        return self.keys_by_role_names[names]
 
     def records(self):
         """Return a list with the (key, record) pair, or an empty list if there is no document."""

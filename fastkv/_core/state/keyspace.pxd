@@ -7,6 +7,7 @@ from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.operations cimport Change, Command, Operation
+from fastkv._core.state.auth_state cimport AuthState
 from fastkv._core.state.capacity.hot_keys cimport KeyCounter
 from fastkv._core.state.capacity.key_counts cimport KeyCounts
 from fastkv._core.state.capacity.quotas cimport Quotas
@@ -55,7 +56,8 @@ cdef class Keyspace:
     cdef readonly Usage usage
     cdef readonly Quotas quotas
     cdef readonly Slots slots        # None unless the cluster is sharded
-    cdef readonly bytes logins       # the value of LOGINS_KEY; see `_core/redis/renew_logins.pyx`
+    cdef readonly AuthState auth     # users, roles and tokens
+    cdef readonly dict logins        # the records of logins by group; see `_core/redis/renew_logins.pyx`
     cdef readonly Recency recency
     cdef public KeyCounter read_keys     # both are None unless an operator is looking for hot keys
     cdef public KeyCounter written_keys

@@ -3,6 +3,7 @@ from typing import Any
 
 from fastkv._core.fiber import Fiber
 from fastkv._core.limits import RequestLimits
+from fastkv._core.state.auth_state import AuthState
 from fastkv._core.state.capacity.hot_keys import KeyCounter
 from fastkv._core.state.capacity.quotas import Quotas
 from fastkv._core.state.capacity.recency import Recency
@@ -32,7 +33,8 @@ class Keyspace:
     leases: Leases
     usage: Usage
     quotas: Quotas
-    logins: bytes
+    auth: AuthState
+    logins: dict[bytes, bytes]
     slots: Slots | None
     recency: Recency
     fetch_queue: list[bytes | Span]

@@ -516,8 +516,8 @@ cdef class Keyspace:
         self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         if key.nbytes == len(QUOTAS_KEY) and key_bytes(key) == QUOTAS_KEY:
             self.load_quotas(value, value_len)
-        elif key.nbytes == len(LOGINS_KEY) and key_bytes(key) == LOGINS_KEY:
-            self.logins = key_bytes(Key(value, value_len)) if value != NULL else b""
+        elif key.nbytes <= len(LOGINS_KEY) + 1 and key_bytes(key).startswith(LOGINS_KEY):
+            self.logins[key_bytes(key)[len(LOGINS_KEY):]] = key_bytes(Key(value, value_len)) if value != NULL else b""
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
         if value == NULL:

@@ -2,17 +2,21 @@
 
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.key_set cimport KeySet
 from fastkv._core.log.as_user cimport User
 from fastkv._core.operations cimport Command, Operation
+from fastkv._core.state.auth_state cimport AuthState
 from fastkv._core.state.leases cimport Lease, Leases
 
 
 cdef class LeaseAccess:
     cdef Leases leases
+    cdef AuthState auth
+    cdef KeySet writable                # the keys of the current command's user, if the entry has no ranges
     # Cache of the last successful check of all keys of a lease: its ID, its attachment count and the user's ranges.
     cdef uint64_t checked_lease
     cdef uint64_t checked_attachments
-    cdef bytes checked_ranges
+    cdef object checked_ranges
     cdef set permitted                  # the IDs of the leases whose keys the current command has checked
     cdef Py_ssize_t work                # of the last `allows`, like `Keyspace.work`
 

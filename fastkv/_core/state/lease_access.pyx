@@ -15,26 +15,36 @@ from fastkv._core.codes cimport CommandFlag, LeaseOp
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.internal_key cimport Key, KeyBuffer, hash_key, to_internal
 from fastkv._core.lease_field cimport TTL_FLAG
+from fastkv._core.key_set cimport KeySet
 from fastkv._core.log.as_user cimport User, may_write, may_write_everything
 from fastkv._core.log.txn_codec cimport (
     Compare, Step, TxnHeader, read_command_step, read_compare, read_step, read_txn_header,
 )
 from fastkv._core.operations cimport Argument, Command, Operation
+from fastkv._core.state.auth_state cimport AuthState
 from fastkv._core.state.leases cimport ExpiringKey, Lease, Leases, entry_key
 
 cdef enum:
     CHECK_WORK = 64                 # checking one key takes about as long as copying this many bytes
 
 
+cdef inline bint may_write_key(const User* user, KeySet writable, ExpiringKey* entry) noexcept:
+    if writable is None:
+        return may_write(user, entry_key(entry), entry.key_len)
+    return writable.has_internal_key(Key(entry_key(entry), entry.key_len))
+
+
 cdef class LeaseAccess:
     """The permission checks for one set of leases. A missing lease passes: the command reports LEASE_NOT_FOUND."""
 
-    def __init__(self, Leases leases not None):
+    def __init__(self, Leases leases not None, AuthState auth not None):
+        self.auth = auth
         self.leases, self.permitted = leases, set()
 
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1:
         self.work = 0
         self.permitted.clear()
+        self.writable = None if user.ranges_bytes else self.auth.keys_of(user.user_id)[1]
         return self.allows_command(user, operation, command)
 
     cdef bint allows_command(self, const User* user, const Operation* operation, const Command* command) except -1:
@@ -88,18 +98,20 @@ cdef class LeaseAccess:
     cdef bint controls(self, const User* user, Lease* lease) except -1:
         if lease.owner == user.user_id or may_write_everything(user):
             return True
+        if self.writable is not None and self.writable.is_everything:
+            return True
         return self.may_write_keys(user, lease) if lease.count else not lease.owner
 
     cdef bint may_write_any_key(self, const User* user, Lease* lease) noexcept:
         cdef ExpiringKey* entry = lease.first
-        while entry != NULL and not may_write(user, entry_key(entry), entry.key_len):
+        while entry != NULL and not may_write_key(user, self.writable, entry):
             entry = entry.next
             self.work += CHECK_WORK + user.ranges_bytes
         return entry != NULL
 
     cdef bint may_write_keys(self, const User* user, Lease* lease) except -1:
         """Check the lease's keys, skipping those already checked, so that attaching n keys does not cost O(n²)."""
-        cdef bytes ranges = PyBytes_FromStringAndSize(<const char*>user.ranges, user.ranges_bytes)
+        ranges = self.writable or PyBytes_FromStringAndSize(<const char*>user.ranges, user.ranges_bytes)
         cdef uint64_t unchecked = lease.attachments
         cdef ExpiringKey* entry = lease.first       # newest first
         if lease.lease_id in self.permitted:
@@ -108,7 +120,7 @@ cdef class LeaseAccess:
             unchecked -= self.checked_attachments
         while entry != NULL and unchecked:
             self.work += CHECK_WORK + user.ranges_bytes
-            if not may_write(user, entry_key(entry), entry.key_len):
+            if not may_write_key(user, self.writable, entry):
                 return False
             entry, unchecked = entry.next, unchecked - 1
         self.checked_lease, self.checked_attachments, self.checked_ranges = lease.lease_id, lease.attachments, ranges

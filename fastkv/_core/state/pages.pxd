@@ -10,7 +10,7 @@
 # | `c`; `f`, name; `l`, name | the Lua functions; see `_core/redis/commands/functions.pyx` |
 # | `n` | the last ID, as a u64 |
 # | `q` | the quotas; see `quotas.pyx` |
-# | `t` | the login tokens; see `_core/redis/renew_logins.pyx` |
+# | `t`; `t`, group | the login tokens; see `_core/redis/renew_logins.pyx` |
 # | `x`, deadline, digest | the key of a hash with a field that expires then; see `field_timers.pxd` |
 #
 # Deleting a collection only leaves a marker. The leader then deletes the pages, a few per entry.

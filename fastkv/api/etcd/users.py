@@ -12,6 +12,7 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Code, Handler
+from fastkv._core.key_set import EVERY_DB
 from fastkv.api.etcd import admin, errors
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.errors import Error
@@ -200,7 +201,7 @@ def _range_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
 
 
 def _in_database_0(ranges: tuple[Range, ...]) -> set[tuple[bytes, bytes]]:
-    return {(each[0], each[1]) for each in ranges if each[2:] in ((), (0,))}
+    return {(each[0], each[1]) for each in ranges if each[2:] in ((), (0,), (EVERY_DB,))}
 
 
 def _with_permission(name: str, role: Role, keys: tuple[bytes, bytes], *, reads: bool, writes: bool) -> Change:

@@ -13,7 +13,7 @@ from fastkv.api.http.responses import HttpError, error_from_status
 PREFIX = b"/cluster/members/"
 PROMOTE = b"/promote"
 ACCESS_FIELDS = {
-    "set", "remove", "name", "roles", "password", "read", "write", "rights", "user", "sha256", "ends_ms", "note"
+    "set", "add", "remove", "name", "roles", "password", "read", "write", "rights", "user", "sha256", "ends_ms", "note"
 }  # fmt: skip
 
 
@@ -55,7 +55,7 @@ def access(context: Context, request: Request) -> None:
 
 
 def change_access(context: Context, request: Request) -> None:
-    """Handle `POST /cluster/access`: set or remove a user, a role or a token."""
+    """Handle `POST /cluster/access`: set or remove a user, a role or a token, or add or remove a password."""
     submit(context, request, {"do": "rules", **parse_json_object(request.body, ACCESS_FIELDS)})
 
 

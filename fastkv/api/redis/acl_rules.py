@@ -2,17 +2,31 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple, Protocol
 
+from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
 from fastkv.kv.auth import ALL_KEYS, CHANNELS, Range, Role
 
-EVERY_DB = -1
+EVERY_KEY: Range = (b"", b"", EVERY_DB)
+ALL_CHANNELS: Range = (b"", b"", CHANNELS)
+LOG_COMMANDS = ("monitor", "slowlog|get")
+"""Their handlers check the right `log` themselves, together with the permission to read every key."""
 KEY_PREFIXES = {"RW": "~", "R": "%R~", "W": "%W~"}
 
 
+class Command(Protocol):
+    """The part of a command's descriptor that is needed here."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def permission(self) -> str: ...
+
+
 class Selector(NamedTuple):
-    """A user's permissions in one database, or in all. Each field has rules separated by spaces."""
+    """A user's permissions in one database, or in all. Each field has rules separated by spaces, in Latin-1."""
 
     keys: str
     channels: str
@@ -24,12 +38,23 @@ def escape_name(name: str) -> str:
     return name.replace(" ", r"\x20")
 
 
-def _db_of(granted: Range) -> int:
-    return granted[2] if len(granted) == 3 else EVERY_DB if granted == ALL_KEYS else 0
+def right_of(command: Command) -> str:
+    """Return the right without which a command always fails, or an empty string."""
+    return "log" if command.name in LOG_COMMANDS else command.permission
+
+
+def denied_commands(table: Mapping[bytes, Command], role: Role) -> list[str]:
+    """Return the sorted names of the commands for which a role lacks the right."""
+    return sorted(each.name for each in table.values() if right_of(each) not in ("", *role.rights))
+
+
+def split_all_keys(ranges: Iterable[Range]) -> list[Range]:
+    """Return the ranges with the keys and the channels of ALL_KEYS apart, as Redis has them."""
+    return [part for each in ranges for part in ((EVERY_KEY, ALL_CHANNELS) if each == ALL_KEYS else (each,))]
 
 
 def _escape(key: bytes) -> str:
-    text = (chr(byte) if 0x20 < byte < 0x7F else f"\\x{byte:02x}" for byte in key)
+    text = (chr(byte) if byte > 0x20 and byte != 0x7F else f"\\x{byte:02x}" for byte in key)
     return "".join(f"\\{each}" if each in ("*", "?", "[", "]", "\\") else each for each in text)
 
 
@@ -44,16 +69,21 @@ def selectors_of(role: Role) -> list[Selector]:
     """Return at least one selector. Channels are listed if the user may both publish and subscribe."""
     by_db: dict[int, dict[str, str]] = {}
     for letter, ranges in ("R", role.reads), ("W", role.writes):
-        for granted in dict.fromkeys(ranges):
-            access, pattern = by_db.setdefault(_db_of(granted), {}), _pattern(granted[0], granted[1])
+        for granted in dict.fromkeys(split_all_keys(ranges)):
+            access = by_db.setdefault(granted[2] if len(granted) == 3 else 0, {})
+            pattern = _pattern(granted[0], granted[1])
             access[pattern] = access.get(pattern, "") + letter
     selectors = []
     for db, access in sorted(by_db.items()):
-        keys = (KEY_PREFIXES[letters] + pattern for pattern, letters in access.items())
-        channels = " ".join(f"&{pattern}" for pattern, letters in access.items() if letters == "RW")
-        databases = "alldbs" if db in (EVERY_DB, CHANNELS) else f"db={db}"
-        if db == CHANNELS:
-            selectors.append(Selector("", channels, databases))
-        else:
-            selectors.append(Selector(" ".join(keys), channels if db <= 0 else "", databases))
+        keys = " ".join(KEY_PREFIXES[letters] + pattern for pattern, letters in access.items())
+        if db == EVERY_DB:
+            selectors.append(Selector(keys, _channel_rules(by_db.get(CHANNELS, {})), "alldbs"))
+        elif db != CHANNELS:
+            selectors.append(Selector(keys, _channel_rules(access if db == 0 else {}), f"db={db}"))
+        elif EVERY_DB not in by_db:
+            selectors.append(Selector("", _channel_rules(access), "alldbs"))
     return selectors or [Selector("", "", "alldbs")]
+
+
+def _channel_rules(access: Mapping[str, str]) -> str:
+    return " ".join(f"&{pattern}" for pattern, letters in access.items() if letters == "RW")

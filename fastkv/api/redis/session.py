@@ -81,6 +81,8 @@ class ClientRegistry:
         self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
+        self.changing_users = asyncio.Lock()
+        """Held by ACL SETUSER and DELUSER, which would otherwise make each other start again."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
         self.scripts, self.backups = ScriptSharing(service), backups
         service.on_published = self.channels.deliver_local
@@ -418,8 +420,10 @@ class Session:
 
         self.service.authenticate(credentials, certificate_name, on_identified, is_local=is_local)
 
-    async def authenticate(self, credentials: str = "") -> str:
+    async def authenticate(self, credentials: str = "", *, is_voluntary: bool = False) -> str:
         """Switch to the caller that `identify` finds and return "". On failure, keep the caller and return the reason.
+
+        If `is_voluntary`, check a name and a password although clients do not have to authenticate.
         """
         found: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
 
@@ -427,7 +431,8 @@ class Session:
             if not found.done():
                 found.set_result((caller, reason))
 
-        self.identify(credentials, on_result)
+        identify = self.service.authenticator.log_in if is_voluntary else self.identify
+        identify(credentials, on_result)
         caller, reason = await found
         if caller is not None:
             self.set_caller(caller)

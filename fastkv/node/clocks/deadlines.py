@@ -6,7 +6,7 @@ API token, does not: it is the more exact, the closer cluster time is to the wal
 
 from __future__ import annotations
 
-from fastkv._core.redis.renew_logins import LOGIN
+from fastkv._core.redis.renew_logins import last_expiry_ms
 from fastkv._core.state.apply import Table
 
 
@@ -28,5 +28,4 @@ class Deadlines:
             self._table.find_first_timer()
         if self.earliest_ms is not None:
             return True
-        logins = self._table.logins     # the latest is first, and expired ones stay until the next login
-        return bool(logins) and LOGIN.unpack_from(logins)[1] > now_ms
+        return last_expiry_ms(self._table.logins.values()) > now_ms

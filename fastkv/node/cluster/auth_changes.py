@@ -9,7 +9,7 @@ from typing import Any
 from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.shards.slots import Slots
-from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
+from fastkv.kv.auth import EXTENDED_MIN_VERSION, AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.auth_history import HISTORY_MIN_VERSION, Stamp, has_history, record_change
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.requests.auth_guard import AuthGuard
@@ -21,6 +21,13 @@ CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done,
 NOT_FIRST_SHARD = "this cluster cannot change the users and roles of all shards: use shard {!r}; nothing was done"
 AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
 DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
+EXTENDED_UNSUPPORTED = (
+    "several passwords, keys of every database, long keys and more than 64 key ranges for a user need protocol version "
+    "11 on all nodes of all shards: upgrade or start them first; nothing was done"
+)
+UNSUPPORTED = {DATABASE_MIN_VERSION: DATABASES_UNSUPPORTED, EXTENDED_MIN_VERSION: EXTENDED_UNSUPPORTED}
+DOCUMENT_SHARE = 32
+"""The encoded users, roles and tokens may take this fraction of a request's memory. Decoded, they take far more."""
 
 
 @dataclass(slots=True)
@@ -74,7 +81,8 @@ class AuthChanges:
             deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
             return
         try:
-            changed = apply_change(AuthDocument.decode(rules.document), request)
+            before = AuthDocument.decode(rules.document)
+            changed = apply_change(before, request)
             document = changed.encode()
         except AuthChangeRefusedError as reason:
             deliver(Status.CHANGE_REFUSED, {"error": str(reason)})
@@ -82,9 +90,16 @@ class AuthChanges:
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
-        if changed.min_version > self._raft.membership.version:
-            text = DATABASES_UNSUPPORTED if changed.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
-            deliver(Status.UNSUPPORTED, {"error": text})
+        if problem := self._find_unsupported(before, changed, request):
+            deliver(Status.UNSUPPORTED, {"error": problem})
+            return
+        limit_bytes = self._machine.limits.memory_bytes // DOCUMENT_SHARE
+        if len(document) > limit_bytes and len(document) > len(before.encode()):
+            problem = (
+                f"the users, roles and tokens would take {len(document):,} bytes, but the limit is {limit_bytes:,}, or "
+                f"1/{DOCUMENT_SHARE} of limits.request_memory_bytes: remove some, or raise it; nothing was done"
+            )
+            deliver(Status.CHANGE_REFUSED, {"error": problem})
             return
         if slots is not None and self._keeps_history(slots):
             document = record_change(rules.document, document, slots.record.deployment, self._stamp(request))
@@ -99,6 +114,15 @@ class AuthChanges:
         else:
             self._guard.proposed(index)
             self._waiting.append(_PendingChange(index, term, document, now + self._timeout_ticks, deliver))
+
+    def _find_unsupported(self, before: AuthDocument, after: AuthDocument, request: Mapping[str, Any]) -> str:
+        """Return why a node could not load a document, if so. The node that has received it knows the other shards."""
+        if request.get("has_older_shards") and before.min_version < EXTENDED_MIN_VERSION <= after.min_version:
+            return EXTENDED_UNSUPPORTED
+        if self._raft.membership.version >= EXTENDED_MIN_VERSION:
+            return ""
+        needed = after.min_version
+        return UNSUPPORTED.get(needed, AUTH_UNSUPPORTED) if needed > self._raft.membership.version else ""
 
     def _may_change(self, slots: Slots) -> bool:
         """Return whether the other shards would adopt a change. Without a history, they copy only the first shard."""

@@ -256,12 +256,12 @@ class CommandPath:
             if not pending.deadline:
                 pending.deadline = now + parameters.request_timeout_ticks
                 pending.leader_deadline = now + parameters.leader_wait_ticks
-            if isinstance(pending, BlockedCommand) and pending.stamp != self._guard.stamp:
+            if isinstance(pending, BlockedCommand) and not self._guard.is_current(pending.stamp):
                 mark("blocked command gets new permissions")
                 pending.data, pending.stamp = pending.batch.split(pending.data)[0].data, self._guard.stamp
             if isinstance(pending, BlockedCommand) and pending.is_cancelled:
                 self._fail(pending, Unexecuted.CANCELLED)
-            elif pending.stamp != self._guard.stamp:
+            elif not self._guard.is_current(pending.stamp):
                 self._fail(pending, Status.OVERLOADED)
             elif self._is_old_cluster(pending):
                 self._pass_to_old_cluster(pending)

@@ -7,6 +7,9 @@ and clients retry.
 A forwarded write carries a *stamp* of the auth version that authorized it. The leader accepts the write only if the
 stamp matches its own version and its log has no unapplied auth change. The log order then determines which permissions
 apply to each write. Admin requests carry the same stamp.
+
+A change that revokes nothing from an authenticated client, such as a new password, rejects no request. The stamps from
+before it stay valid.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from fastkv.raft import LEADER, Raft
 
 MAX_STAMP = 0xFFFF
 """A stamp must fit the 16-bit code of a frame, in which 0 means no stamp."""
+MAX_EQUIVALENT_STAMPS = 1024
 
 
 class AuthGuard:
@@ -31,8 +35,11 @@ class AuthGuard:
         self._machine = machine
         self._unsettled_until_index = 0
         self._recovered_index = raft.log.last_index
-        self.on_auth_change: Callable[[], object] = lambda: None
-        """Called when an auth change is applied, before the requests in flight are rejected."""
+        self.on_auth_change: Callable[[], bool] = lambda: True
+        """Called when an auth change is applied. Returns whether the requests in flight must be rejected."""
+        self._loaded_version = machine.table.auth.version
+        self._equivalent_stamps = 0
+        """The number of versions before `_loaded_version` that had the same permissions."""
 
     @property
     def document(self) -> bytes:
@@ -48,6 +55,18 @@ class AuthGuard:
     def stamp(self) -> int:
         """The stamp of the applied auth version; 0 if authentication is disabled."""
         return self._machine.table.auth.version % MAX_STAMP + 1 if self.auth_required else 0
+
+    def load_change(self) -> bool:
+        """Handle an applied change or snapshot, and return whether the requests in flight must be rejected."""
+        version = self._machine.table.auth.version
+        is_next = version == self._loaded_version + 1       # skipped versions may have had any permissions
+        earlier = self._equivalent_stamps
+        self._loaded_version = version
+        self._equivalent_stamps = 0
+        if self.on_auth_change() or not is_next:
+            return True
+        self._equivalent_stamps = min(earlier + 1, MAX_EQUIVALENT_STAMPS)
+        return False
 
     def on_become_leader(self) -> None:
         """Treat the auth state as unsettled until the previous leaders' entries, which may change it, are applied."""
@@ -69,4 +88,13 @@ class AuthGuard:
 
     def accepts(self, stamp: int) -> bool:
         """Return whether a stamp matches the current auth version. Meaningful only while `is_settled`."""
-        return stamp == self._machine.table.auth.version % MAX_STAMP + 1 if stamp else not self.requires_stamp
+        return self._is_equivalent(stamp) if stamp else not self.requires_stamp
+
+    def is_current(self, stamp: int) -> bool:
+        """Return whether a request that this node has stamped still has the permissions that it was authorized with."""
+        return self._is_equivalent(stamp) if stamp and self.auth_required else stamp == self.stamp
+
+    def _is_equivalent(self, stamp: int) -> bool:
+        version = self._machine.table.auth.version
+        age = (version + 1 - stamp) % MAX_STAMP
+        return age == 0 or (version == self._loaded_version and age <= self._equivalent_stamps)

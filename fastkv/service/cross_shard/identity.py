@@ -26,8 +26,7 @@ class Identity:
     @property
     def needs_vouching(self) -> bool:
         """Whether only this shard can verify the user: a certificate cannot be passed on, and a login is local."""
-        scheme, _, secret = self.credentials.partition(b" ")
-        is_login = scheme.lower() == b"bearer" and secret.strip().startswith(logins.PREFIX.encode())
+        is_login = logins.is_login(self.credentials.decode("latin-1"))
         return self.is_user and (is_login or not self.credentials)
 
     @property

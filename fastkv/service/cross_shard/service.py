@@ -9,8 +9,9 @@ from functools import partial
 from fastkv._core.codes import Consistency
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
-from fastkv.config import Limits
+from fastkv.config import NodeConfig
 from fastkv.errors import Moved, PermissionDenied
+from fastkv.service.authentication import Authenticator
 from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
 from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import RangeDeletion
@@ -30,12 +31,21 @@ MAX_UNMERGED_PAGES = 16
 class CrossShardService:
     """Executes a client's request on each shard, with that client's permissions. Works in an ordinary cluster too."""
 
-    def __init__(self, limits: Limits, kv: KeyValueService, shards: ShardService, forwarder: Forwarder | None) -> None:
-        self._limits = limits
+    def __init__(
+        self,
+        config: NodeConfig,
+        kv: KeyValueService,
+        shards: ShardService,
+        forwarder: Forwarder | None,
+        authenticator: Authenticator,
+    ) -> None:
+        self._limits = config.limits
+        self._may_vouch = config.tls.enabled
+        self._authenticator = authenticator
         self._kv = kv
         self._shards = shards
         self._forwarder = forwarder
-        self._patience_s = limits.request_timeout_ms / 1000
+        self._patience_s = config.limits.request_timeout_ms / 1000
         self._unmerged_pages = asyncio.Semaphore(MAX_UNMERGED_PAGES)
 
     def local_access(self, identity: Identity) -> Access:
@@ -46,13 +56,20 @@ class CrossShardService:
         """Return a client's access to any shard."""
         if shard.name == self._shards.local.name:
             return self.local_access(identity)
+        return self._remote_access(identity, shard)
+
+    def _remote_access(self, identity: Identity, shard: Shard) -> RemoteAccess:
+        """Name the user of a connection that has outlived its password, which the other shard would refuse."""
+        may_vouch = self._may_vouch and identity.is_user and not identity.caller.revoked
+        if may_vouch and self._authenticator.has_removed_password(identity.credentials.decode("latin-1")):
+            identity = Identity(identity.caller, b"")
         return RemoteAccess(self._forwarder, shard, identity)
 
     def owner_of(self, slot: int, identity: Identity) -> RemoteAccess:
         """Return a client's access to the other shard that has a slot. Raise Moved if this node knows of none."""
         for shard in self._shards.topology.others:
             if shard.nodes and shard.owns(slot):
-                return RemoteAccess(self._forwarder, shard, identity)
+                return self._remote_access(identity, shard)
         raise Moved(f"this node does not know the shard of slot {slot} yet")
 
     async def delete(self, identity: Identity, deletion: RangeDeletion) -> None:

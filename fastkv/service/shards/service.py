@@ -14,6 +14,7 @@ from fastkv._core.frontend.replies import status_message
 from fastkv.config import NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError
+from fastkv.kv.auth import changes_of
 from fastkv.node import Node
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
@@ -149,6 +150,7 @@ class ShardService:
             responding=tuple(self.topology.current),
             conflicting=self.conflicts.witnessed,
             is_unsubscribing=local.is_unsubscribing,
+            protocol_version=self._node.versions.cluster,
         )
 
     def summarize(self) -> list[dict[str, Any]]:
@@ -195,12 +197,13 @@ class ShardService:
         def changed(status: int, response: dict[str, Any]) -> None:
             if status == Status.OK and self.topology.remotes:
                 self._spawn(self._confirm_users(response, deliver))
-            elif status == Status.OK and slots.is_restored and "remove" in request:
+            elif status == Status.OK and slots.is_restored and any("remove" in each for each in changes_of(request)):
                 deliver(status, response | {"unreached": [each.name for each in slots.record.others]})
             else:
                 deliver(status, response)
 
-        submit({**request, "time_ms": self._node.time.unix_ms}, changed)
+        known = {"time_ms": self._node.time.unix_ms, "has_older_shards": self.users.has_older_shards}
+        submit({**request, **known}, changed)
 
     async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:
         unreached = list(self.topology.remotes)

@@ -9,7 +9,7 @@ from contextlib import closing
 
 from fastkv._core.codes import Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, Unavailable
-from fastkv.kv.auth import AuthDocument
+from fastkv.kv.auth import EXTENDED_MIN_VERSION, AuthDocument
 from fastkv.kv.auth_history import HISTORY_MIN_VERSION, begin_history, merge
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
@@ -55,6 +55,12 @@ class SharedUsers:
         if not self._local.node.guard.auth_required:
             return []
         return [name for name, found in self._topology.current.items() if found.requires_auth is False]
+
+    @property
+    def has_older_shards(self) -> bool:
+        """Whether a shard may be unable to load every document. One that has never responded may run any release."""
+        found = [remote.description for remote in self._topology.remotes.values()]
+        return any(each is None or each.protocol_version < EXTENDED_MIN_VERSION for each in found)
 
     async def run(self) -> None:
         """Merge while this node leads, until cancelled."""
@@ -118,6 +124,8 @@ class SharedUsers:
         while (ours := local.table.auth.document) != theirs:
             if (merged := merge(ours, theirs, record.deployment, prefer_theirs=prefer_theirs)) == ours:
                 return
+            if local.node.versions.cluster < EXTENDED_MIN_VERSION <= AuthDocument.decode(merged).min_version:
+                raise ChangeRefused(f"cluster {local.name!r} cannot load the users of the shards: upgrade its nodes")
             if not local.node.shard.leads or time.monotonic() > deadline:
                 raise Unavailable(f"cluster {local.name!r} cannot store the users and roles of the shards")
             local.node.shard.copy_users(local.table.auth.version, merged)

@@ -6,23 +6,26 @@ import asyncio
 import random
 import time
 from base64 import urlsafe_b64decode
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
 import redis
 
-from fastkv._core.redis.renew_logins import RENEW_LOGINS
+from fastkv._core.redis.renew_logins import MAX_UNGROUPED_LOGINS, RENEW_LOGINS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
 from fastkv.service.authentication import Authenticator, hash_password
-from fastkv.service.logins import Logins
+from fastkv.service.logins import Logins, login_id
 from fastkv.service.upgrade import legacy_logins
+from fastkv.wire.credentials import encode_plain
 from tests.api.etcd.client import TIMEOUT_S, error_of, etcd_client, log_in
 from tests.api.etcd.watch_stream import WatchStream
 from tests.framework.clients import redis_client
 from tests.framework.cluster import eventually
+from tests.framework.in_process import running_node
 from tests.framework.security import running_secure_cluster
 
 TTL_S = 4
@@ -116,8 +119,8 @@ def test_one_token_and_old_watches_outlast_random_kills_and_compactions(tmp_path
 def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_until_it_expires():
     stored = hash_password("secret\0")
     node = Mock()
-    node.guard.document = AuthDocument({"a.b": User(stored, (ADMIN,))}).encode()
-    node.time.now_ms, node.ingress.table.logins, node.versions.cluster = 5, b"", 8
+    node.guard.document = AuthDocument({"a.b": User((stored,), (ADMIN,))}).encode()
+    node.time.now_ms, node.ingress.table.logins, node.versions.cluster = 5, {}, 8
 
     async def scenario(authenticator):
         async def caller_of(token):
@@ -126,6 +129,9 @@ def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_unti
             return await result
 
         assert await caller_of(legacy_logins.issue("a.b", "only the hash is known", stored, 5)) is None
+        logged_in = asyncio.Event()
+        authenticator.log_in(encode_plain(b"a.b", b"secret\0").decode(), lambda *_: logged_in.set())
+        await logged_in.wait()
         tokens = []
         for _ in range(2):
             authenticator.issue_login_token("a.b", "secret\0", tokens.append)
@@ -147,3 +153,20 @@ def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_unti
         asyncio.run(scenario(authenticator))
     finally:
         authenticator.close()
+
+
+@pytest.mark.long
+def test_more_tokens_than_one_record_holds_outlast_a_restart(tmp_path):
+    """Logging in would take minutes of Argon2, so the node issues the tokens directly."""
+    hashes = [f"hash-{number}" for number in range(MAX_UNGROUPED_LOGINS + 500)]
+    tokens = {}
+    with running_node(tmp_path) as node:
+        logins = node.runtime.service.authenticator.logins
+        for start in range(0, len(hashes), 500):
+            for stored in hashes[start : start + 500]:
+                node.call(partial(logins.issue, "user", stored, partial(tokens.__setitem__, stored)))
+            node.until(lambda count=start + 500: len(tokens) == count)
+    with running_node(tmp_path) as node:
+        logins = node.runtime.service.authenticator.logins
+        node.until(lambda: all(logins.is_valid(login_id(token, stored)) for stored, token in tokens.items()))
+        assert not logins.is_valid(login_id("_user.unknown", hashes[0]))

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from fastkv._core.frontend.acl import Grants
+from fastkv._core.key_set import EVERY_DB
 from fastkv._core.operations import KeyAccess
 
 KEYS = [b"", b"a", b"a/", b"a/b", b"a/c", b"b", b"b\xff", b"c"]
@@ -39,11 +40,19 @@ def test_a_range_is_covered_if_each_of_its_keys_is(seed: int) -> None:
         assert grants.covers(KeyAccess.READS | KeyAccess.WRITES, start, end) is all(allowed)
 
 
-def test_nothing_is_granted_by_default_and_ranges_are_limited() -> None:
+def test_nothing_is_granted_by_default_and_ranges_are_not_limited() -> None:
     grants = Grants()
     assert not grants.covers(KeyAccess.READS, b"k", b"k\0")
-    apart = [(bytes([number]), bytes([number, 1])) for number in range(0, 130, 2)]
-    with pytest.raises(ValueError, match="at most 64"):
-        grants.replace(apart, [])
-    grants.replace(apart[:64], [])
-    assert grants.covers(KeyAccess.READS, b"\x02", b"\x02\x01")
+    keys = [b"%05d" % number for number in range(2000)]
+    grants.replace([(key, key + b"\0") for key in keys[::2]], [])
+    assert [key for key in keys if grants.covers(KeyAccess.READS, key, key + b"\0")] == keys[::2]
+
+
+def test_a_range_of_every_database_grants_no_channel() -> None:
+    grants = Grants()
+    grants.replace([(b"a", b"b", EVERY_DB)], [(b"", b"", EVERY_DB)])
+    for db in 0, 1, 254:
+        assert [grants.covers(KeyAccess.READS, b"a", end, db) for end in (b"b", b"c", b"")] == [True, False, False]
+    for access in KeyAccess.READS, KeyAccess.WRITES:
+        assert not grants.covers_channels(access, b"a", b"a\0")
+        assert grants.covers_everything(access) == (access == KeyAccess.WRITES)

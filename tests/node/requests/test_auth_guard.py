@@ -51,6 +51,17 @@ def test_a_forwarded_write_admitted_under_other_rules_is_rejected(leader: Bench)
     assert statuses(leader) == [Status.OK]
 
 
+def test_a_change_that_revokes_nothing_keeps_the_stamps_since_the_last_that_did(leader: Bench) -> None:
+    stamps = []
+    for revokes in True, False, False:
+        stamps.append(leader.node.guard.stamp)
+        leader.node.guard.on_auth_change = lambda revokes=revokes: revokes  # type: ignore[misc]
+        change_rules(leader)
+        acknowledge(leader)
+    stamps += [leader.node.guard.stamp, leader.node.guard.stamp + 1]
+    assert [leader.node.guard.accepts(stamp) for stamp in stamps] == [False, True, True, True, False]
+
+
 def test_an_admin_request_admitted_under_other_rules_is_rejected(leader: Bench) -> None:
     former = leader.node.guard.stamp
     change_rules(leader)

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport int64_t
 
-from fastkv._core.codes cimport Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport format_integer, wrong_arity
@@ -11,6 +11,7 @@ from fastkv._core.redis.commands.keys cimport to_db
 from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NEVER_TOUCHES, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport borrow
 
+from fastkv._core.redis.context import DENIAL
 from fastkv._core.redis.errors import Abort, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS, ONE_KEY
 
@@ -52,7 +53,9 @@ cdef int publish(Context c, Arguments arguments) except -1:
             b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "
             b"nothing was changed", Status.UNSUPPORTED)
     if c.grants is not None and not c.grants.covers_channels(KeyAccess.WRITES, channel, channel + b"\0"):
-        c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)    # raises the denial
+        shown = channel[:MAX_KEY_BYTES]
+        denial = DENIAL.pack(KeyAccess.WRITES, 0, False, len(shown))
+        raise Abort(denial + shown, Status.PERMISSION_DENIED)
     c.workspace.publish(arguments.at(1), arguments.at(2), sharded)
     return c.reply.integer(0 if c.shared.count_subscribers is None else c.shared.count_subscribers(channel, sharded))
 

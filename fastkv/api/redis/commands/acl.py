@@ -1,17 +1,19 @@
-"""The ACL command: a read-only view of fastkv's users and roles. No reply contains a password hash."""
+"""The ACL command: fastkv's users and roles in the terms of Redis. No reply contains a password hash."""
 
 from __future__ import annotations
 
 import secrets
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import islice
 
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis.acl_rules import Selector, escape_name, selectors_of
+from fastkv.api.redis.acl_rules import Selector, denied_commands, escape_name, right_of, selectors_of
 from fastkv.api.redis.command_table import Command, find, help_command, unsupported, with_engine_subcommands
+from fastkv.api.redis.commands import acl_changes
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.command_flags import CATEGORIES, categories_of
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name
@@ -24,8 +26,9 @@ from fastkv.service.slices import pause
 
 Table = Mapping[bytes, Command]
 
-OPEN_ACCESS = AuthDocument({DEFAULT_USER.decode(): User(roles=(ADMIN,))})
-"""What applies without authentication, whichever users are stored."""
+OPEN_DEFAULT = User(roles=(ADMIN,))
+"""The user `default` while clients do not have to authenticate, whichever users are stored."""
+HIDDEN_PASSWORD = b"(redacted)"
 SUBSCRIPTIONS = {"subscribe": CHANNEL, "psubscribe": PATTERN, "ssubscribe": SHARD_CHANNEL}
 UNDECLARED_KEYS = frozenset({"copy", "flushall", "flushdb", "move", "sort", "sort_ro"})
 """Besides scans and scripts, the commands that may access other keys or databases than those of their key arguments."""
@@ -36,8 +39,13 @@ DEFAULT_LOG_ENTRIES = 10
 MAX_PASSWORD_BITS = 4096
 
 
-def _access(session: Session) -> AuthDocument:
-    return session.service.access if session.service.auth_enabled else OPEN_ACCESS
+async def _access(session: Session) -> AuthDocument:
+    """Return the current users and roles. The caller has confirmed its permissions."""
+    if session.service.auth_enabled:
+        return session.service.access
+    await session.confirm_state()
+    access = session.service.access
+    return replace(access, users={**access.users, DEFAULT_USER.decode(): OPEN_DEFAULT})
 
 
 def _check_count(arguments: Sequence[bytes], word: str) -> None:
@@ -52,7 +60,7 @@ async def whoami(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def users(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ACL USERS: list the names of all users."""
-    return [name.encode() for name in sorted(_access(session).users)]
+    return [name.encode() for name in sorted((await _access(session)).users)]
 
 
 async def generate_password(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -125,12 +133,12 @@ class _Descriptions:
         self._table = table
 
     def _commands_of(self, role: Role) -> str:
-        denied = (each.name for each in self._table.values() if each.permission not in ("", *role.rights))
-        return " ".join(["+@all", *(f"-{name}" for name in sorted(denied))])
+        return " ".join(["+@all", *(f"-{name}" for name in denied_commands(self._table, role))])
 
     async def list_users(self, session: Session, arguments: Sequence[bytes]) -> Reply:
         """ACL LIST: describe each user in one line."""
-        access, lines = _access(session), []
+        access = await _access(session)
+        lines = []
         for name in sorted(access.users):
             role = access.effective_role(name)
             first, *others = (
@@ -138,9 +146,9 @@ class _Descriptions:
                 + f" {self._commands_of(role)}"
                 for each in selectors_of(role)
             )
-            flags = "on nopass" if access is OPEN_ACCESS else "on"
-            words = ["user", escape_name(name), flags, first, *(f"({each})" for each in others)]
-            lines.append(" ".join(words).encode())
+            flags = "on nopass" if access.users[name] is OPEN_DEFAULT else "on"
+            rules = " ".join([flags, first, *(f"({each})" for each in others)])
+            lines.append(b"user %b %b" % (escape_name(name).encode(), rules.encode("latin-1")))
             await pause()
         return lines
 
@@ -149,23 +157,28 @@ class _Descriptions:
         await session.confirm_permissions()
         if arguments[0] != session.caller.name.encode() or session.caller.revoked:
             session.require_permission("users")
-        access, name = _access(session), arguments[0].decode(errors="replace")
+        access = await _access(session)
+        name = arguments[0].decode(errors="replace")
         if name not in access.users:
             return None
         role = access.effective_role(name)
 
         def describe(selector: Selector) -> dict[bytes, Reply]:
             fields = {"commands": self._commands_of(role), **selector._asdict()}
-            return {field.encode(): rules.encode() for field, rules in fields.items()}
+            return {field.encode(): rules.encode("latin-1") for field, rules in fields.items()}
 
         first, *others = map(describe, selectors_of(role))
         return {
-            b"flags": [b"on", b"nopass"] if access is OPEN_ACCESS else [b"on"],
-            b"passwords": [],
+            b"flags": [b"on", b"nopass"] if access.users[name] is OPEN_DEFAULT else [b"on"],
+            b"passwords": [HIDDEN_PASSWORD] * len(access.users[name].passwords),
             **first,
             b"selectors": others,
             b"roles": " ".join(map(escape_name, access.users[name].roles)).encode(),
         }
+
+    async def set_user(self, session: Session, arguments: Sequence[bytes]) -> Reply:
+        """ACL SETUSER name [rule …]: create or change a user on all nodes and shards."""
+        return await acl_changes.set_user(session, arguments, self._table)
 
     async def categories(self, session: Session, arguments: Sequence[bytes]) -> Reply:
         """ACL CAT [category]: list the categories, or the commands in one."""
@@ -179,14 +192,16 @@ class _Descriptions:
 
     async def dry_run(self, session: Session, arguments: Sequence[bytes]) -> Reply:
         """ACL DRYRUN user command [argument …]: report whether a user may run a command in the selected database."""
-        access, name, words = _access(session), arguments[0].decode(errors="replace"), arguments[1:]
+        access = await _access(session)
+        name = arguments[0].decode(errors="replace")
+        words = arguments[1:]
         if name not in access.users:
             raise CommandError(f"ERR User '{printable(arguments[0])}' not found")
         if words[0].lower() not in self._table:
             raise CommandError(f"ERR Command '{printable(words[0])}' not found")
         command, role, grants = find(self._table, words), access.effective_role(name), Grants(name)
         grants.replace(role.reads, role.writes)
-        if command.permission not in ("", *role.rights):
+        if right_of(command) not in ("", *role.rights):
             return f"User {name} has no permissions to run the '{command.name}' command".encode()
         noun, denied = b"channel", None
         if command.publishes:
@@ -206,20 +221,20 @@ def build_commands(table: Table) -> Sequence[Command]:
     descriptions = _Descriptions(table)
     subcommands = (
         Command("acl|cat", -2, on_session=descriptions.categories),
+        Command("acl|deluser", -3, on_session=acl_changes.delete_users, permission="users"),
         Command("acl|dryrun", -4, on_session=descriptions.dry_run, permission="users"),
         Command("acl|genpass", -2, on_session=generate_password),
         Command("acl|getuser", 3, on_session=descriptions.get_user),
         Command("acl|list", 2, on_session=descriptions.list_users, permission="users"),
         Command("acl|log", -2, on_session=denials, permission="users"),
+        Command("acl|setuser", -3, on_session=descriptions.set_user, permission="users"),
         Command("acl|users", 2, on_session=users, permission="users"),
         Command("acl|whoami", 2, on_session=whoami),
     )
     return (
         Command("acl", -2, group=True),
         *subcommands,
-        help_command("acl", subcommands, "`fastkv user`, `fastkv role` and `fastkv token` change users."),
-        unsupported("acl|deluser", -3, "use `fastkv user remove NAME`"),
+        help_command("acl", subcommands, "`fastkv user`, `fastkv role` and `fastkv token` also change users."),
         unsupported("acl|load", 2, "there is no ACL file, so use `fastkv user set` and `fastkv role set`"),
-        unsupported("acl|save", 2, "`fastkv user set` and `fastkv role set` store each change on all nodes"),
-        unsupported("acl|setuser", -3, "use `fastkv user set NAME` and `fastkv role set NAME`"),
+        unsupported("acl|save", 2, "ACL SETUSER and `fastkv user set` store each change on all nodes"),
     )

@@ -21,6 +21,7 @@ from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_nam
 from fastkv.api.redis.commands.tracking import redirect_of
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, VerbatimString, printable
+from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.net.peer_address import format_address
 from fastkv.wire.peer_requests import ClientCommand, PeerReply
@@ -110,6 +111,9 @@ async def answer_peer(clients: ClientRegistry, peer: str, request: ClientCommand
                 body = _list_local(sessions, arguments)
             case [b"kill", *arguments]:
                 body = b"%d" % _kill_local(sessions, arguments, None)
+            case [b"kill-removed", *names]:
+                await call_service(clients.service.kv.confirm)
+                body = b"%d" % _kill_removed(sessions, names, None)
             case [b"unblock", *arguments] if arguments:
                 body = b"%d" % await _unblock_local(sessions, arguments)
             case [b"pause", *arguments] if arguments:
@@ -258,6 +262,18 @@ def _kill_local(sessions: list[Session], arguments: Sequence[bytes], session: Se
             else:
                 each.connection.close()
     return killed
+
+
+async def kill_removed(session: Session, names: Sequence[bytes]) -> None:
+    """Close the connections of removed users on the nodes that respond. Any others have no permissions."""
+    _kill_removed(list(session.clients.sessions.values()), names, session)
+    await session.service.peers.ask_all(ClientCommand(b"", [b"kill-removed", *names]))
+
+
+def _kill_removed(sessions: list[Session], names: Sequence[bytes], session: Session | None) -> int:
+    removed = set(names)
+    revoked = [each for each in sessions if each.caller.revoked and each.caller.name.encode() in removed]
+    return _kill_local(revoked, [b"skipme", b"no"], session)
 
 
 def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Session], bool]], bool]:

@@ -15,7 +15,7 @@ from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, Simp
 from fastkv.api.redis.session import Session
 from fastkv.redaction import HIDDEN
 from fastkv.service.authentication import RETRYABLE_FAILURES
-from fastkv.service.principal import ANONYMOUS
+from fastkv.service.principal import ANONYMOUS, UNRESTRICTED
 from fastkv.wire.credentials import encode_plain
 
 DEFAULT_USER = b"default"
@@ -32,17 +32,25 @@ NO_PASSWORD = (
 
 
 async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
-    """Authenticate the session by password. For the default user, try `secret` as a token first."""
+    """Authenticate the session by password. For the default user, try `secret` as a token first.
+
+    As in Redis, a client can choose to be a stored user while `default` needs no password.
+    """
     name = proxied.accept_login(session, name)      # also if the login fails, which Envoy ignores
-    if not session.service.auth_required:
+    is_voluntary = not session.service.auth_enabled and name != DEFAULT_USER
+    if is_voluntary:
+        await session.confirm_state()
+        is_voluntary = name.decode(errors="replace") in session.service.access.users
+    if not session.service.auth_required and not is_voluntary:
         if name != DEFAULT_USER:
             raise CommandError(WRONG_PASSWORD)
+        session.set_caller(UNRESTRICTED)
         return
     password = encode_plain(name, secret)
     candidates = [b"Bearer " + secret, password] if name == DEFAULT_USER else [password]
     error = CommandError(WRONG_PASSWORD)
     for credentials in candidates:
-        reason = await session.authenticate(credentials.decode(errors="surrogateescape"))
+        reason = await session.authenticate(credentials.decode(errors="surrogateescape"), is_voluntary=is_voluntary)
         if not reason:
             return
         if reason in RETRYABLE_FAILURES:

@@ -1,4 +1,4 @@
-"""The ACL commands describe fastkv's users and roles truthfully, and never change them."""
+"""The ACL commands describe fastkv's users and roles truthfully."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_users_are_described_without_their_hashes(alice: Client) -> None:
     assert {b"-client|pause", b"-acl|list"} < set(commands.split())
     assert described == {
         b"flags": [b"on"],
-        b"passwords": [],
+        b"passwords": [b"(redacted)"],
         b"keys": b"~rw:* %R~r:* %W~w:*",
         b"channels": b"&rw:*",
         b"databases": b"db=0",
@@ -80,12 +80,12 @@ def test_unusual_keys_cannot_be_mistaken_for_other_rules() -> None:
 
 def test_a_user_without_the_right_sees_only_their_own_description(bob: Client) -> None:
     assert bob("acl getuser bob")[-2:] == [b"roles", b"web"]
-    for command in "getuser alice", "getuser nobody", "users", "list", "log", "dryrun bob ping":
+    for command in "getuser alice", "getuser x", "users", "list", "log", "dryrun bob ping", "setuser b", "deluser b":
         assert str(bob(f"acl {command}")).startswith("NOPERM"), command
 
 
-def test_the_writing_subcommands_name_the_command_line(alice: Client) -> None:
-    for command in "setuser carol on", "deluser bob", "load", "save":
+def test_the_subcommands_for_files_name_the_command_line(alice: Client) -> None:
+    for command in "load", "save":
         assert "`fastkv user " in str(alice(f"acl {command}"))
     assert b"DRYRUN user command [argument ...]" in alice("acl help")
 

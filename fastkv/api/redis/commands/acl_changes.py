@@ -1,0 +1,127 @@
+"""ACL SETUSER and ACL DELUSER. Each is one atomic `rules` request, which is planned again if the users have changed."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from fastkv._core.codes import Status
+from fastkv.api.redis.acl_edit import Change, UserEdit, plan_removal, refusal
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.client_commands import kill_removed
+from fastkv.api.redis.commands.connection_commands import DEFAULT_USER
+from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.replies import OK, CommandError, Reply
+from fastkv.api.redis.service_call import call_service
+from fastkv.api.redis.session import Session
+from fastkv.kv.auth import EXTENDED_MIN_VERSION, PASSWORD_NOT_FOUND, AuthDocument
+from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE
+from fastkv.service.slices import pause
+
+MAX_ARGUMENTS = 20_000
+"""Rules add up, so a longer list can be sent in several commands."""
+MAX_ATTEMPTS = 20
+MAX_BACKOFF_S = 0.1
+OPEN_DEFAULT = (
+    "ERR the user 'default' has every permission and no password while authentication is off: set auth.enabled first; "
+    "nothing was changed"
+)
+
+
+async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[bytes, Command]) -> Reply:
+    """Execute ACL SETUSER. `table` has all commands."""
+    _check_count(arguments, "acl|setuser")
+    name = arguments[0].decode(errors="replace")
+    if name.encode() != arguments[0]:
+        raise CommandError("ERR invalid user name: it must be valid UTF-8")
+    if arguments[0] == DEFAULT_USER and not session.service.auth_enabled:
+        raise CommandError(OPEN_DEFAULT)
+
+    async def plan(access: AuthDocument) -> list[Change]:
+        if name not in access.users and (" " in name or "\0" in name):
+            raise CommandError("ERR Usernames can't contain spaces or null characters")
+        edit = UserEdit(access, name, table)
+        for rule in arguments[1:]:
+            edit.apply(rule)
+            await pause()
+        return edit.changes()
+
+    _, response = await _change(session, "ACL SETUSER", plan)
+    _require_all_shards(response)
+    return OK
+
+
+async def delete_users(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL DELUSER name …: remove users on all nodes and shards, and close their connections."""
+    _check_count(arguments, "acl|deluser")
+    if DEFAULT_USER in arguments:
+        raise CommandError("ERR The 'default' user cannot be removed")
+
+    async def plan(access: AuthDocument) -> list[Change]:
+        return plan_removal(access, (each.decode(errors="surrogateescape") for each in arguments))
+
+    changes, response = await _change(session, "ACL DELUSER", plan)
+    await kill_removed(session, arguments)
+    _require_all_shards(response)
+    return sum(change["remove"] == "user" for change in changes)
+
+
+def _check_count(arguments: Sequence[bytes], name: str) -> None:
+    if len(arguments) > MAX_ARGUMENTS:
+        raise CommandError(
+            f"ERR too many arguments for '{name}' command: {len(arguments)}; pass at most {MAX_ARGUMENTS} at a time"
+        )
+
+
+async def _change(
+    session: Session, what: str, plan: Callable[[AuthDocument], Awaitable[list[Change]]]
+) -> tuple[list[Change], dict[str, Any]]:
+    """Submit what `plan` returns for the current users. Return that and the response, or raise CommandError."""
+    service = session.service
+    await session.require_version(EXTENDED_MIN_VERSION, what)
+    async with session.clients.changing_users:
+        for _ in range(MAX_ATTEMPTS):
+            await call_service(service.kv.confirm_permissions if service.auth_enabled else service.kv.confirm)
+            session.require_permission("users")
+            version = service.authenticator.version
+            changes = await plan(service.access)
+            if not changes:
+                return changes, {}
+            request = {"do": "rules", "changes": changes, "if_version": version}
+            status, response = await _submit(session, request)
+            if response.get("error") != CONCURRENT_CHANGE:
+                break
+            await asyncio.sleep(random.uniform(0, MAX_BACKOFF_S))
+    if response.get("error") == PASSWORD_NOT_FOUND:
+        raise refusal(b"<", "The password you are trying to remove from the user does not exist")
+    if status != Status.OK:
+        raise error_for_status(status, str(response.get("error", "")).encode())
+    await _catch_up(session)
+    return changes, response
+
+
+async def _submit(session: Session, request: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+    result: tuple[int, dict[str, Any]] = await call_service(
+        lambda done: session.service.admin(session.caller, request, lambda status, response: done((status, response)))
+    )
+    return result
+
+
+async def _catch_up(session: Session) -> None:
+    """Wait until this node enforces a change, if it can. An error would wrongly say that nothing was done."""
+    service = session.service
+    confirm = service.kv.confirm_permissions if service.auth_enabled else service.kv.confirm
+    with suppress(CommandError):
+        await call_service(confirm)
+
+
+def _require_all_shards(response: Mapping[str, Any]) -> None:
+    if unreached := response.get("unreached"):
+        raise CommandError(
+            f"UNCERTAIN the change is done, but has not reached these shards: {', '.join(unreached)}. They keep the "
+            "old access until they reach another shard; see `fastkv shard status`",
+            Status.OUTCOME_UNKNOWN.name,
+        )
