@@ -123,6 +123,21 @@ provide_redis_clients() {
     done
 }
 
+# nginx and Nchan are only unpacked, because their installation would start a web server.
+provide_nginx() {
+    local package prefix=$cache/nginx
+    mkdir -p /var/lib/nginx/body || die "Nchan needs the directory /var/lib/nginx/body; create it as root"
+    [[ ! -x $prefix/usr/sbin/nginx ]] || return 0
+    say "installing nginx and Nchan into $prefix"
+    rm -rf "$prefix" "$prefix.partial" # an interrupted installation
+    mkdir -p "$prefix.partial"
+    (cd "$prefix.partial" && apt-get -qq -o "APT::Sandbox::User=$(id -un)" download nginx libnginx-mod-nchan) >&2 ||
+        die "cannot download nginx and libnginx-mod-nchan. Run apt-get update, or unpack them into $prefix"
+    for package in "$prefix.partial"/*.deb; do dpkg-deb --extract "$package" "$prefix.partial"; done
+    rm "$prefix.partial"/*.deb
+    mv "$prefix.partial" "$prefix"
+}
+
 # from_conda PREFIX PACKAGE...: install programs that Debian lacks.
 from_conda() {
     command -v micromamba >/dev/null || die "missing: ${*:2}. Install micromamba, or see CONTRIBUTING.md#test-tiers"
@@ -158,6 +173,7 @@ if selected integration; then
 fi
 if selected long; then
     provide_program valkey-server-9.1 valkey-server=9.1 valkey-server
+    provide_nginx
     provide_program weed seaweedfs
     provide_program rclone rclone
     provide_program coredns coredns

@@ -79,7 +79,7 @@ def bench_run(measure: Measure, name: str, keys: str) -> None:
 
     def filled() -> BareEngine:
         bare = BareEngine(TableState(Table(no_store)))
-        bare.engine.scripts.load(LIMITER.encode())
+        bare.engine.scripts.add(LIMITER.encode())
         bare.execute(existing.data)
         return bare
 

@@ -57,7 +57,8 @@ cdef dict TEXTS = {
         "the free space, which storage.reserve_bytes keeps", "split it, or delete by prefix"),
     Limit.MESSAGE_SIZE: ("response too large: it has {:,} bytes", "set by Protocol Buffers", "read it in pages"),
     Limit.MATCH_STEPS: (
-        "pattern too costly: matching one name needs at least {:,} steps", "not a setting", "simplify the pattern"),
+        "pattern too costly: matching one name needs at least {:,} steps", "limits.pattern_steps",
+        "simplify the pattern, or raise the setting"),
 }
 cdef dict logged = {}               # by Limit: when it was last logged, and the refusals since
 

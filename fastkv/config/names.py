@@ -8,6 +8,7 @@ from fastkv.config.fields import rules
 from fastkv.config.settings import SECTIONS
 
 REDIS_NAMES = {
+    "acllog-max-len": "logging.acl_log_entries",
     "bind": "server.host",
     "busy-reply-threshold": "limits.request_duration_ms",
     "commandlog-execution-slower-than": "logging.slow_log_us",

@@ -28,6 +28,7 @@ GIB = 1024 * MIB
 
 DAY_MS = 86_400_000
 MAX_COUNT = (1 << 31) - 1
+DEFAULT_PATTERN_STEPS = 32 << 20
 MAX_REDIS_TIMEOUT_S = (1 << 31) - 1
 HTTP_PORT_OFFSET = 920
 """The default HTTP port is the binary protocol port minus this offset: 9001 gives 8081."""
@@ -492,6 +493,10 @@ class Limits:
         32 * MIB, "bytes", 4 * KIB, 64 * GIB,
         "The maximum size of messages buffered for a Redis subscriber. Beyond it, the subscriber is disconnected.",
     )
+    pattern_steps: int = integer(
+        DEFAULT_PATTERN_STEPS, "steps", 4096, MAX_COUNT,
+        "The work for matching a Redis pattern with one channel. The default blocks a node for about 0.1 s.",
+    )
     tracked_keys: int = integer(
         0, "keys", 0, MAX_COUNT,
         "The maximum number of keys tracked for [client-side caching](redis.md#client-side-caching). 0: only the "
@@ -547,6 +552,7 @@ class LoggingSettings:
         "A request that takes this long enters the [slow log](diagnosis.md#slow-requests). -1: none does.",
     )
     slow_log_entries: int = integer(128, "entries", 0, 1000, "The length of a node's slow log for each API.")
+    acl_log_entries: int = integer(128, "entries", 0, 100_000, "The length of a node's `ACL LOG`.")
     latency_spike_ms: int = integer(
         25, "ms", 0, 3_600_000, "The shortest delay that [`LATENCY`](diagnosis.md#latency-spikes) reports. 0: none."
     )

@@ -17,6 +17,7 @@ from fastkv.api.http import HttpServer
 from fastkv.api.http.logged_target import keys_of_target, logged_target
 from fastkv.api.http.request import Request
 from fastkv.api.memory_costs import CONNECTION_BYTES, TLS_BYTES
+from fastkv.api.redis.client_info import shown
 from fastkv.api.redis.server import RedisServer
 from fastkv.net.peer_address import format_address, network_of
 from fastkv.server.client_memory import Evictable
@@ -80,7 +81,7 @@ class Clients:
         yield from (_describe("binary", each, self._binary.memory_of(each)) for each in self._binary_clients())
         for connection, session in self._redis.connections.items():
             yield _describe("redis", connection, session.memory_bytes) | {
-                "id": session.id, "name": session.info.name.decode(), "library": session.info.library.decode(),
+                "id": session.id, "name": shown(session.info.name), "library": shown(session.info.library),
                 "db": session.state.db, "command": session.state.last_command.decode(),
             }  # fmt: skip
         yield from _describe_http("http", self._http)

@@ -15,6 +15,7 @@ import orjson
 from fastkv._core.internal_key import split_key
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.http import HttpServer
+from fastkv.api.redis.client_info import shown
 from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.session import Session
 from fastkv.service.diagnostics.fields import Json
@@ -188,7 +189,7 @@ class TrialRecorder:
 
 
 def _describe(session: Session) -> str:
-    library = session.info.library.decode(errors="replace")
+    library = shown(session.info.library)
     return f"{library} {describe_client(session.info.peer, session.caller.name)}".lstrip()
 
 

@@ -18,8 +18,11 @@ from fastkv.service.encoded import Deliver
 
 log = logging.getLogger(__name__)
 
-MAX_HELD_MESSAGES = 16_384
-MAX_HELD_BYTES = 16 << 20
+MIN_HELD_BYTES = 16 << 20
+MESSAGE_BYTES = 512
+"""The memory of a held message, besides its text."""
+RELEASED_MESSAGES = 16_384
+"""No more are delivered without a pause. The rest waits for the next round."""
 
 
 class _Kind(Enum):
@@ -49,7 +52,9 @@ class HeldMessages:
         *,
         checks_permissions: Callable[[], bool],
         on_dropped: Callable[[], object] = lambda: None,
+        limit_bytes: int = 0,
     ) -> None:
+        self._limit_bytes = max(limit_bytes, MIN_HELD_BYTES)
         self._on_dropped = on_dropped
         self._confirm = confirm
         self._checks_permissions = checks_permissions
@@ -63,11 +68,11 @@ class HeldMessages:
 
     def add(self, deliver: Callable[[], object], nbytes: int, *, is_early: bool) -> None:
         """Deliver or hold a message from a peer. `is_early` means that it follows an entry that is not applied yet."""
-        if self._is_full():
+        while self._is_full():
             if self._checks_permissions():
                 self._report_loss("too many are waiting")
                 return
-            self._release(len(self._held))
+            self._release(min(len(self._held), RELEASED_MESSAGES))
         if not (self._checks_permissions() or is_early or self._held):
             deliver()
             return
@@ -99,7 +104,7 @@ class HeldMessages:
             self._covered += 1
 
     def _is_full(self) -> bool:
-        return len(self._held) >= MAX_HELD_MESSAGES or self._held_bytes >= MAX_HELD_BYTES
+        return self._held_bytes + MESSAGE_BYTES * len(self._held) >= self._limit_bytes
 
     def _start_round(self) -> None:
         if self._held and self._covered is None:
@@ -110,7 +115,7 @@ class HeldMessages:
         covered, self._covered = self._covered or 0, None
         if status == Status.OK or not self._checks_permissions():
             self._dropping = False
-            self._release(covered)
+            self._release(min(covered, RELEASED_MESSAGES))
         elif status not in (Status.NO_LEADER, Status.TIMEOUT):      # these two are retried
             if status != Status.SHUTTING_DOWN:
                 self._report_loss(Status(status).name)

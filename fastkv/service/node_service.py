@@ -97,6 +97,7 @@ class NodeService:
             lambda deliver: (encoded.confirm_permissions if self.auth_enabled else encoded.confirm)(deliver),
             checks_permissions=lambda: self.auth_enabled,
             on_dropped=lambda: self.gaps.on_gap("this node has dropped messages", 0),
+            limit_bytes=2 * config.limits.subscriber_bytes,
         )
         limits, stats = config.limits, node.outbox.stats
         self.users = RateLimiterRegistry(

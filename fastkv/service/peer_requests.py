@@ -47,7 +47,7 @@ class PeerRequests:
         self._links, self._wake = links, wake
         self.handlers: dict[type[PeerRequest], Callable[[str, Any], Awaitable[PeerReply]]] = {}
         """The handler of each type of request. It receives the sender's node ID and the request."""
-        self.on_link_changed: Callable[[str], None] = lambda peer: None
+        self.link_listeners: list[Callable[[str], None]] = []
         """Called after the link to a peer has come up or gone down."""
         self._last_id = secrets.randbits(62)       # a late reply to an earlier process must match nothing
         self._replies: dict[tuple[str, int], asyncio.Future[PeerReply]] = {}
@@ -62,6 +62,11 @@ class PeerRequests:
     def reachable(self) -> list[str]:
         """The linked peers that are responsive."""
         return [peer for peer in self.linked if self.is_responsive(peer)]
+
+    def on_link_changed(self, peer: str) -> None:
+        """Notify the `link_listeners`."""
+        for listener in self.link_listeners:
+            listener(peer)
 
     def has_link(self, peer: str) -> bool:
         """Return whether a peer has a link of any protocol version."""

@@ -10,7 +10,7 @@ import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -53,6 +53,14 @@ async def pause() -> None:
     """Wait for the next iteration if the slice is over."""
     if is_over():
         await asyncio.sleep(0)
+
+
+async def in_chunks(items: Sequence[T], size: int = SMALL_STEPS) -> AsyncIterator[Sequence[T]]:
+    """Yield consecutive parts of `items`, and pause between them."""
+    for start in range(0, len(items), size):
+        if start:
+            await pause()
+        yield items[start : start + size]
 
 
 def run_in_slices(work: Iterator[None], first_steps: int = SMALL_STEPS) -> None:

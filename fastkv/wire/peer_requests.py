@@ -12,7 +12,9 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 
 _UPDATE, _SYNC, _DELIVER, _COMMAND, _HISTORY, _DIAGNOSE = 1, 2, 3, 4, 5, 6
+_FLUSH_SCRIPTS = 7
 _MAX_DIAGNOSE_BYTES = 800
+_FLUSH_REQUEST = struct.Struct("<QQ")
 _HISTORY_REQUEST = struct.Struct("<QQ")
 _HISTORY_PART = struct.Struct("<QQQ")
 _ITEM = struct.Struct("<IIB")
@@ -73,7 +75,14 @@ class Diagnose(NamedTuple):
     arguments: dict[str, Any]
 
 
-PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand | ReadHistory | Diagnose
+class FlushScripts(NamedTuple):
+    """The latest SCRIPT FLUSH that the sender knows. Reply once both nodes know the same one."""
+
+    number: int
+    age_ms: int
+
+
+PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand | ReadHistory | Diagnose | FlushScripts
 
 
 class PeerReply(NamedTuple):
@@ -87,6 +96,8 @@ def encode_request(request_id: int, request: PeerRequest) -> bytes:
     """Encode a PEER_REQUEST frame."""
     if isinstance(request, ReadHistory):
         return encode_frame(Opcode.PEER_REQUEST, 0, _HISTORY, request_id, _HISTORY_REQUEST.pack(*request))
+    if isinstance(request, FlushScripts):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _FLUSH_SCRIPTS, request_id, _FLUSH_REQUEST.pack(*request))
     if isinstance(request, Diagnose):
         return encode_frame(Opcode.PEER_REQUEST, 0, _DIAGNOSE, request_id, json.dumps(request).encode())
     items: Iterable[tuple[bytes, int, int]] = ()
@@ -106,6 +117,8 @@ def decode_request(kind: int, body: bytes) -> PeerRequest:
     """Decode the `code` and the body of a PEER_REQUEST frame. Raise ValueError if they are invalid."""
     if kind == _HISTORY and len(body) == _HISTORY_REQUEST.size:
         return ReadHistory(*_HISTORY_REQUEST.unpack(body))
+    if kind == _FLUSH_SCRIPTS and len(body) == _FLUSH_REQUEST.size:
+        return FlushScripts(*_FLUSH_REQUEST.unpack(body))
     if kind == _DIAGNOSE:
         match json.loads(body) if len(body) <= _MAX_DIAGNOSE_BYTES else None:
             case [str(source), dict(arguments)]:

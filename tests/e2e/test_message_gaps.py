@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from fastkv.service.held_messages import MAX_HELD_MESSAGES
 from tests.fixtures import checkouts
 from tests.framework.clients import TIMEOUT_S, messages, redis_client, subscribed, wait_for_port, wait_until_closed
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
@@ -169,8 +168,9 @@ def test_a_node_that_cannot_hold_more_messages_disconnects_its_subscribers(tmp_p
         subscriber = listen(stack, node, "held")
 
         def receive_burst() -> None:
-            for _ in range(MAX_HELD_MESSAGES + 1):
-                node.runtime.service.receive_published(b"held", b"", 0)
+            message = bytes(node.runtime.config.limits.subscriber_bytes // 8)
+            for _ in range(17):
+                node.runtime.service.receive_published(b"held", message, 0)
 
         node.call(receive_burst)
         assert wait_until_closed(subscriber) == []

@@ -75,7 +75,7 @@ def test_a_dead_node_gets_its_scripts_back(cluster: Cluster, nodes: list[redis.R
             eventually(lambda: restarted.script_exists(sha) == [True], within_s=PATIENCE_S, what="the script")
             assert restarted.evalsha(sha, 0) == b"shared"
             restarted.script_flush()
-            eventually(lambda: client.script_exists(sha) == [False], within_s=PATIENCE_S, what="the flush")
+            assert client.script_exists(sha) == [False]
 
 
 def test_the_sentinel_port_identifies_as_a_sentinel(tmp_path: Path) -> None:

@@ -168,7 +168,7 @@ FIELDS = {
     RunningCommand: "deadline held",
     ClientInfo: "library library_version local_port name on_cluster_port on_sentinel_port peer proxy_stage "
     "started_at sync_options",
-    Subscriber: "_id _info _registry _subscribed_bytes _unconfirmed connection names",
+    Subscriber: "_id _info _registry _unconfirmed connection names",
     WatchedKeys: "revisions",
     Tracker: "client id mode pending permissions prefixes redirect",
     ClientRegistry: "_first_id backups channels counts denials scripts invalidations listing monitor pause "
@@ -256,20 +256,34 @@ def test_no_session_command_keeps_its_arguments_uncounted(probed: Probed) -> Non
     assert any(uncounted_bytes() < 1.5 * MIB for _ in range(3))
 
 
+ACCUMULATED: dict[str, tuple[int, Callable[[], list[tuple]]]] = {
+    "tracked prefixes": (1, lambda: [track_prefixes()]),
+    "shard channels": (1, lambda: [("ssubscribe", *names(256, 4000))]),
+    "channels on three nodes": (3, lambda: [("subscribe", *names(256, 4000))]),
+    "short patterns on three nodes": (3, lambda: [("psubscribe", *names(1500))]),
+    "names": (1, lambda: [("client", "setname", name(MIB))]),
+    "queued commands": (1, lambda: [("multi",), *(("get", key) for key in names(256, 4000))]),
+}
+"""The number of nodes, and the commands of each connection. None of them reads or writes, so the node stays idle."""
+
+
 @pytest.mark.e2e
 @pytest.mark.long
-def test_tracked_prefixes_cannot_exceed_the_budget(tmp_path: Path) -> None:
-    command = pack_command(track_prefixes())
-    with running_cluster(tmp_path, 1, extra="limits: {memory_bytes: 256MiB}") as cluster, ExitStack() as stack:
-        (node,) = cluster
+@pytest.mark.parametrize("kind", ACCUMULATED)
+def test_the_state_of_connections_cannot_exceed_the_budget(tmp_path: Path, kind: str) -> None:
+    nodes, commands = ACCUMULATED[kind]
+    settings = {"limits": {"memory_bytes": "256MiB"}, "raft": {"election_timeout_ms": 5000}}
+    with running_cluster(tmp_path, nodes, settings=settings) as cluster, ExitStack() as stack:
+        node = cluster.leader()
         bystander = stack.enter_context(redis_client(node))
         own_id = bystander.client_id()
         for _ in range(300):
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.raft_port), PATIENCE_S))
             with suppress(ConnectionError):     # it may be the one that is disconnected
-                connection.sendall(command)
-                assert connection.recv(100) in (b"+OK\r\n", b"")
-        peak_kib = int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1])
-        assert peak_kib >> 10 < 256
+                connection.sendall(b"".join(map(pack_command, [*commands(), ("ping", "the-end")])))
+                last = b"+QUEUED" if kind == "queued commands" else b"the-end"
+                with connection.makefile("rb") as replies:
+                    assert not next((line for line in replies if line.startswith((last, b"-"))), b"").startswith(b"-")
+        assert max(each.memory_bytes("VmHWM") for each in cluster) < 256 * MIB
         assert node.metric("clients_evicted_total") > 0
         assert bystander.client_id() == own_id

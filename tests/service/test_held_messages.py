@@ -8,7 +8,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv.service.encoded import Deliver
-from fastkv.service.held_messages import MAX_HELD_BYTES, MAX_HELD_MESSAGES, HeldMessages
+from fastkv.service.held_messages import RELEASED_MESSAGES, HeldMessages
 
 
 def test_messages_keep_their_order_and_outlast_an_election() -> None:
@@ -23,15 +23,17 @@ def test_messages_keep_their_order_and_outlast_an_election() -> None:
     assert not rounds
 
 
-@pytest.mark.parametrize(("size", "kept"), [(1, MAX_HELD_MESSAGES), (1 << 20, MAX_HELD_BYTES >> 20)])
+@pytest.mark.parametrize(("size", "kept"), [(512, 32_768), (1 << 20, 32)])
 def test_excess_messages_are_dropped_with_one_warning(size: int, kept: int, caplog: pytest.LogCaptureFixture) -> None:
     rounds: list[Deliver] = []
     delivered: list[bytes] = []
-    held = HeldMessages(rounds.append, checks_permissions=lambda: True)
+    held = HeldMessages(rounds.append, checks_permissions=lambda: True, limit_bytes=32 << 20)
     for _ in range(kept + 2):
         held.add(partial(delivered.append, b""), size, is_early=False)
     while rounds:
+        before = len(delivered)
         rounds.pop()(Status.OK, 0, 0, b"")
+        assert len(delivered) - before <= RELEASED_MESSAGES
     assert len(delivered) == kept
     assert caplog.text.count("dropping pub/sub messages") == 1
 
@@ -57,9 +59,9 @@ def test_without_permissions_no_message_is_dropped() -> None:
     rounds: list[Deliver] = []
     delivered: list[int] = []
     held = HeldMessages(rounds.append, checks_permissions=lambda: False)
-    for number in range(MAX_HELD_MESSAGES + 2):
-        held.add(partial(delivered.append, number), 1, is_early=True)
-    assert len(delivered) == MAX_HELD_MESSAGES
+    for number in range(RELEASED_MESSAGES + 2):
+        held.add(partial(delivered.append, number), 512, is_early=True)
+    assert len(delivered) == RELEASED_MESSAGES
     while rounds:
         rounds.pop()(Status.NO_LEADER, 0, 0, b"")
-    assert delivered == list(range(MAX_HELD_MESSAGES + 2))
+    assert delivered == list(range(RELEASED_MESSAGES + 2))

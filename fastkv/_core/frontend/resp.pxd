@@ -6,7 +6,6 @@ from fastkv._core.frontend.recv_buffer cimport RecvBuffer
 
 
 cdef enum:
-    MAX_ARGUMENTS = 1 << 20                 # per request
     MAX_LINE_BYTES = 1 << 16                # of an inline command, or of a length line
     MAX_SKIPPED_BYTES = 1 << 29             # per argument of an oversized request: Redis's own limit
     MAX_UNAUTHENTICATED_ARGUMENTS = 10      # per request

@@ -7,6 +7,8 @@ HTTP_NOT_SUPPORTED: str
 class RespProtocolError(ValueError):
     """The input is not a valid request. The message is the one that Redis uses."""
 
+def max_arguments(limit_bytes: int) -> int: ...
+
 @final
 class RequestReader(RecvBuffer):
     """Splits a stream into Redis requests, in place in the receive buffer."""

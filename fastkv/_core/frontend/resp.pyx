@@ -16,6 +16,8 @@ from libc.string cimport memchr, memcmp
 from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 
 cdef enum:
+    ALLOWED_ARGUMENTS = 1 << 20     # of a request, whatever `limit_bytes` is
+    LIMIT_BYTES_PER_ARGUMENT = 16   # beyond that. A decoded argument takes up to eight times as much memory
     INITIAL_ARGUMENTS = 8
     KEPT_ARGUMENTS = 1024           # a larger argument array is freed after its request
     SHORT_DIGITS = 6
@@ -29,6 +31,11 @@ HTTP_NOT_SUPPORTED = "this port does not speak HTTP"
 
 class RespProtocolError(ValueError):
     """The input is not a valid request. The message is the one that Redis uses."""
+
+
+cpdef inline Py_ssize_t max_arguments(Py_ssize_t limit_bytes) noexcept:
+    """Return how many arguments a request may have, if its size is limited to `limit_bytes`."""
+    return max(<Py_ssize_t>ALLOWED_ARGUMENTS, limit_bytes // LIMIT_BYTES_PER_ARGUMENT)
 
 
 cdef class RequestReader(RecvBuffer):
@@ -224,7 +231,7 @@ cdef inline bint read_count(RequestReader self) except -1:
     cdef Py_ssize_t line = read_number(self, &count, "mbulk")
     if not line:
         return False
-    if count == -2 or count > MAX_ARGUMENTS and not self.skips:
+    if count == -2 or count > max_arguments(self.limit_bytes) and not self.skips:
         raise RespProtocolError("invalid multibulk length")
     if self.unauthenticated and count > MAX_UNAUTHENTICATED_ARGUMENTS:
         raise RespProtocolError("unauthenticated multibulk length")
@@ -246,7 +253,7 @@ cdef inline bint read_argument(RequestReader self) except -1:
         return False
     if not self.oversized and (
             self.parsed_bytes + line + nbytes > self.limit_bytes
-            or self.count and self.expected_count > MAX_ARGUMENTS):
+            or self.count and self.expected_count > max_arguments(self.limit_bytes)):
         self.oversized, self.oversized_bytes = True, self.parsed_bytes + line + nbytes
         self.oversized_name = self.argument(0) if self.count else b""
     if nbytes < 0 or self.oversized and (not self.skips or nbytes > MAX_SKIPPED_BYTES):

@@ -37,7 +37,7 @@ import logging
 
 from fastkv._core.redis import commands
 from fastkv._core.redis.commands.databases import DIRECT_FLUSH, flush_directly
-from fastkv._core.redis.commands.scripting import Scripts
+from fastkv._core.redis.commands.scripting import LOAD_SCRIPT, Scripts, load_script
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
@@ -169,7 +169,8 @@ cdef class Engine:
         else:
             self.set_client(&after.client)
             if after.client.flags & TRACKED:
-                self.context.footprint = Footprint(after.client.client_id, after.client.flags & TRACKS_READS != 0)
+                self.context.footprint = Footprint(
+                    after.client.client_id, after.client.flags & TRACKS_READS != 0, self.workspace.limits.memory_bytes)
             table.blocking = position.fetches >= MAX_FETCHES
             try:
                 status = self.run_request(&after.cursor, kind)
@@ -304,6 +305,8 @@ cdef class Engine:
             return self.kept_pops.run(self.context, arguments)
         if name == DIRECT_FLUSH:
             return flush_directly(self.context, arguments)
+        if name == LOAD_SCRIPT:
+            return load_script(self.context, arguments)
         if name == SWEEP:
             return sweep(self.context, arguments)
         if name == SET_QUOTA:

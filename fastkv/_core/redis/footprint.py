@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import struct
 
-MAX_KEYS = 10_000
-MAX_KEYS_BYTES = 4 << 20
-"""A request that reads more has an incomplete footprint."""
+KEY_BYTES = 400
+"""The memory for tracking a key, besides its name."""
+MEMORY_SHARE = 8
+"""A footprint is incomplete beyond this fraction of a request's memory. By default, the table would be full too."""
 
 DbKey = tuple[int, bytes]
 _HEADER, _READ = struct.Struct("<Q???"), struct.Struct("<B?H")
@@ -22,8 +23,10 @@ _HEADER, _READ = struct.Struct("<Q???"), struct.Struct("<B?H")
 class Footprint:
     """The footprint of one request."""
 
-    def __init__(self, client_id: int = 0, tracks_reads: bool = False) -> None:
-        self.client_id, self._tracks_reads, self._nbytes = client_id, tracks_reads, 0
+    def __init__(self, client_id: int = 0, tracks_reads: bool = False, request_memory_bytes: int = 0) -> None:
+        self.client_id = client_id
+        self._tracks_reads = tracks_reads
+        self._free_bytes = request_memory_bytes // MEMORY_SHARE
         self.has_changes = self.has_flushed = self.is_incomplete = False
         self.reads: dict[DbKey, None] = {}
         """The keys that it has read, and not written afterwards."""
@@ -39,11 +42,11 @@ class Footprint:
         """Record that a read-only command has looked a key up."""
         if not self._tracks_reads or (db, key) in self.reads:
             return
-        if len(self.reads) + len(self.overwritten) >= MAX_KEYS or self._nbytes + len(key) > MAX_KEYS_BYTES:
+        if KEY_BYTES + len(key) > self._free_bytes:
             self.is_incomplete = True
         else:
             self.reads[db, key] = None
-            self._nbytes += len(key)
+            self._free_bytes -= KEY_BYTES + len(key)
 
     def add_write(self, db: int, key: bytes) -> None:
         """Record that a command is about to write a key."""

@@ -245,6 +245,8 @@ cdef class RedisConnection(Dispatcher):
         self.burst.is_transaction = False
         self.burst.nbytes += nbytes
         self.activity.input_bytes += nbytes
+        if nbytes >= CLIENT_BUFFER_BYTES:
+            self.commands.ingress.wake()        # a sleeping node does not check its memory budget
         self.reader.received(nbytes)
         self.process_commands()
         self.received_us, self.active_s = self.stats.counts.now_us, self.stats.counts.now_s

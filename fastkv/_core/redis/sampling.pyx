@@ -3,6 +3,7 @@
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key
+from fastkv._core.limits cimport Limit
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport format_integer, to_cursor, to_integer
 from fastkv._core.redis.collection cimport HASH_BYTES, scan_hashed
@@ -11,7 +12,7 @@ from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.tree cimport Tree
 
-from fastkv._core.redis.errors import SYNTAX, Abort, ReplyError
+from fastkv._core.redis.errors import SYNTAX, ReplyError
 
 cdef enum:
     DEFAULT_SCAN_COUNT = 10
@@ -19,7 +20,8 @@ cdef enum:
     # Like Redis, a scan returns a small collection whole.
     SMALL_COUNT = 128
     SMALL_BYTES = 68 * 1024         # 512 hashed fields and values of 64 bytes, which Redis still keeps in a listpack
-    MAX_SAMPLES = 1_000_000
+    POSITION_BYTES = 48             # the memory for each element of a sample
+    MOVED_BYTES = 128               # and for each number that the shuffle has moved
 
 
 cdef Py_ssize_t total_bytes(list elements) except -1:
@@ -94,10 +96,12 @@ cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
     if not length:
         return positions
     count = min(count, length)
-    if not -MAX_SAMPLES <= count <= MAX_SAMPLES:
-        raise Abort(b"ERR a random sample is limited to %d elements; request fewer at a time" % MAX_SAMPLES)
+    c.workspace.check(Limit.INTERMEDIATE_MEMORY, POSITION_BYTES * min(max(count, -count), INT64_MAX // POSITION_BYTES))
     if count == length:
-        return list(range(length))
+        for i in range(length):
+            c.workspace.spend(1)
+            positions.append(i)
+        return positions
     for _ in range(-count):
         c.workspace.spend(1)
         positions.append(<Py_ssize_t>(c.random() % <uint64_t>length))
@@ -106,4 +110,5 @@ cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
         chosen = i + <Py_ssize_t>(c.random() % <uint64_t>(length - i))
         positions.append(moved.get(chosen, chosen))
         moved[chosen] = moved.pop(i, i)
+        c.workspace.check(Limit.INTERMEDIATE_MEMORY, POSITION_BYTES * i + MOVED_BYTES * len(moved))
     return positions

@@ -12,6 +12,7 @@ The engine executes every command on keys, and the connection sends most of them
   have to wait. `messaging/` has pub/sub.
 * `discovery` tells clients which nodes to use, and `failover` sends them to another one.
 * `client_pause` holds commands during CLIENT PAUSE. `acl_rules` and `denial_log` have what ACL reports.
+* `script_sharing` and `script_flushes` keep the nodes' script caches alike. `script_calls` has what Lua asks a node.
 * `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
 See docs/redis.md for the user documentation.

@@ -10,6 +10,13 @@ from typing import Any
 from fastkv.config import NodeConfig
 from fastkv.net.peer_address import format_address
 
+SHOWN_NAME_BYTES = 1024
+
+
+def shown(name: bytes) -> str:
+    """Return the start of a client's name or library, for a log or a report. CLIENT LIST has all of it."""
+    return name[:SHOWN_NAME_BYTES].decode()
+
 
 class ProxyStage(Enum):
     """Where the connection of a proxy stands; see `proxied`."""

@@ -2,7 +2,7 @@
 
 Commands on keys come from the engine's table (`_core/redis/command_table.pyx`). To add a session command, write its
 handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMAND DOCS serves the handler's docstring,
-which has the form `USAGE: summary.` or `USAGE.`
+which has the form `USAGE: summary.` or `USAGE.` A handler that loops over its arguments must use `slices.in_chunks`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from fastkv._core.redis.commands import functions, introspection, stream_groups
 from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS, KeyRange
-from fastkv.api.redis.limits import MAX_SESSION_ARGUMENTS
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
 
@@ -46,8 +45,6 @@ class Command(NamedTuple):
     group: bool = False
     topic: str = "server"
     """The group of a session command in COMMAND DOCS."""
-    max_arguments: int | None = MAX_SESSION_ARGUMENTS
-    """How many arguments may follow the first word of a session command. None if it handles them in slices."""
     remedy: str = ""
     """What to use instead, if the command is not supported; see `unsupported`."""
 
@@ -115,11 +112,7 @@ class Command(NamedTuple):
 
     def accepts_count(self, count: int) -> bool:
         """Return whether the command accepts `count` arguments, including its name."""
-        return count == self.arity if self.arity >= 0 else count >= -self.arity and not self.exceeds_limit(count)
-
-    def exceeds_limit(self, count: int) -> bool:
-        """Return whether `count` arguments, including the name, are more than `max_arguments` allows."""
-        return self.on_session is not None and self.max_arguments is not None and count - 1 > self.max_arguments
+        return count == self.arity if self.arity >= 0 else count >= -self.arity
 
 
 commands.load()
@@ -180,11 +173,6 @@ def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
             group = name.decode().upper()
             raise CommandError(f"ERR unknown subcommand '{printable(arguments[1])}'. Try {group} HELP.")
     if not command.accepts_count(len(arguments)):
-        if command.arity < 0 and command.exceeds_limit(len(arguments)):
-            raise CommandError(
-                f"ERR too many arguments for '{command.name}' command: {len(arguments) - 1}; pass at most "
-                f"{command.max_arguments} at a time"
-            )
         raise CommandError(f"ERR wrong number of arguments for '{command.name}' command")
     return command
 

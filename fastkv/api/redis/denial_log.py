@@ -7,7 +7,8 @@ import time
 from collections import Counter, OrderedDict
 from typing import NamedTuple
 
-MAX_ENTRIES = 128
+from fastkv.service.diagnostics.live_settings import ACL_LOG_ENTRIES, LiveSettings
+
 MAX_TEXT_BYTES = 512
 
 
@@ -35,7 +36,9 @@ class Occurrences(NamedTuple):
 class DenialLog:
     """The entries from the oldest to the newest."""
 
-    def __init__(self) -> None:
+    def __init__(self, settings: LiveSettings) -> None:
+        self._settings = settings
+        settings.on_change(ACL_LOG_ENTRIES, self._trim)
         self.entries: OrderedDict[Denial, Occurrences] = OrderedDict()
         self.totals: Counter[str] = Counter()
         """The denials since the node started, by reason."""
@@ -48,5 +51,8 @@ class DenialLog:
         before = self.entries.pop(denial, None) or Occurrences(next(self._ids), 0, now, now, client)
         self.entries[denial] = before._replace(total=before.total + 1, last_at=now, client=client)
         self.totals[denial.reason] += 1
-        if len(self.entries) > MAX_ENTRIES:
+        self._trim()
+
+    def _trim(self) -> None:
+        while len(self.entries) > self._settings.values[ACL_LOG_ENTRIES]:
             self.entries.popitem(last=False)

@@ -157,7 +157,7 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.queue.is_open and command.queueable:
             return multi.queue(session, command, arguments, slot)
     except CommandError as error:
-        raise multi.flag_transaction_error(session, arguments, error) from None
+        raise await multi.flag_transaction_error(session, arguments, error) from None
     if command.on_session is None:
         return await _execute_in_engine(session, command, arguments)
     began_s = time.monotonic()

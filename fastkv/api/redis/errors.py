@@ -16,6 +16,7 @@ from __future__ import annotations
 from fastkv._core.codes import Status
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.replies import status_message
+from fastkv._core.frontend.resp import max_arguments
 from fastkv._core.limits import Limit, refusal
 from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError
 
@@ -54,7 +55,8 @@ def over_limit(status: int, request_bytes: int, limit_bytes: int) -> CommandErro
         return error_for_status(status, RATE_LIMITED_MESSAGE)
     if request_bytes > limit_bytes:
         return error_for_status(status, refusal(Limit.FRAME_SIZE, request_bytes, limit_bytes))
-    return error_for_status(status, b"the request has more than 1048576 arguments; split it")
+    text = b"the request has more than %d arguments; split it, or raise limits.client_frame_bytes"
+    return error_for_status(status, text % max_arguments(limit_bytes))
 
 
 def without_retry(error: CommandError) -> CommandError:

@@ -7,18 +7,25 @@ from collections.abc import Iterable
 from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.replies import CommandError
+from fastkv.config.settings import DEFAULT_PATTERN_STEPS
 from fastkv.service.slices import pause
 
-MAX_STEPS = 32 << 20
-"""For one name, or for all patterns and one message: about a tenth of a second. The longest key needs 4 Mi steps."""
 MIN_STEPS = 4096
 """A pattern gets at least this many for a message, however many patterns there are."""
+
+_max_steps = DEFAULT_PATTERN_STEPS
+
+
+def set_max_steps(steps: int) -> None:
+    """Set this process's steps for one name, or for all patterns and one message."""
+    global _max_steps
+    _max_steps = steps
 
 
 def matches(pattern: bytes, name: bytes) -> bool:
     """Return whether a name matches. Raise CommandError if that takes too many steps."""
-    if (outcome := match_within(pattern, name, MAX_STEPS)) is None:
-        raise CommandError(f"ERR {refusal(Limit.MATCH_STEPS, MAX_STEPS + 1, MAX_STEPS).decode()}")
+    if (outcome := match_within(pattern, name, _max_steps)) is None:
+        raise CommandError(f"ERR {refusal(Limit.MATCH_STEPS, _max_steps + 1, _max_steps).decode()}")
     return outcome
 
 
@@ -34,4 +41,4 @@ async def matching(pattern: bytes, names: Iterable[bytes]) -> list[bytes]:
 
 def steps_for_each(patterns: int) -> int:
     """Return the steps that each of this many patterns may take for one message."""
-    return max(MAX_STEPS // max(patterns, 1), MIN_STEPS)
+    return max(_max_steps // max(patterns, 1), MIN_STEPS)

@@ -1,4 +1,4 @@
-"""Fixed bounds on what one Redis command or connection can make a node allocate. docs/limits.md lists them."""
+"""Bounds on what one Redis command or connection can make a node allocate. docs/limits.md lists them."""
 
 from __future__ import annotations
 
@@ -10,25 +10,6 @@ from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
 ELEMENT_BYTES = 16
 """The overhead counted for each element of a reply, in addition to its text."""
-MAX_WATCHED_KEYS = 100_000
-MAX_WATCHED_BYTES = 64 << 20
-WATCHED_KEY_BYTES = 192
-"""The memory for each, besides its name."""
-MAX_CHANNELS_BYTES = 8 << 20
-MAX_PATTERNS_BYTES = 256 << 10
-"""Lower than for channels, because each pattern is tried on every message."""
-MAX_PEER_CHANNELS_BYTES = 64 << 20
-MAX_PEER_PATTERNS_BYTES = 1 << 20
-"""The channels and the patterns of one other node whose subscribers this node counts."""
-SUBSCRIPTION_BYTES = 64
-"""The overhead counted for each subscription, in addition to its name."""
-MAX_SUBSCRIPTIONS = MAX_CHANNELS_BYTES // SUBSCRIPTION_BYTES
-MAX_NAME_BYTES = 1024
-"""The maximum length of a client name or library name."""
-MAX_SESSION_ARGUMENTS = 20_000
-"""For a command that is implemented in Python, where each argument stalls the node for a few microseconds."""
-MAX_LOOKUPS = 256
-"""The maximum number of arguments of COMMAND INFO, COMMAND DOCS and CONFIG GET."""
 
 
 class LimitExceeded(CommandError):
@@ -71,7 +52,10 @@ class ReplyBudget:
         self.spend(nbytes, flat + 1)
 
 
-def check_lookups(arguments: Sequence[bytes]) -> None:
-    """Raise Refused if there are too many names, each of which is expensive to look up."""
-    if len(arguments) > MAX_LOOKUPS:
-        raise CommandError(f"ERR too many names: {len(arguments)}; pass at most {MAX_LOOKUPS} at a time")
+def check_held(limits: RequestLimits, nbytes: int, what: str, remedy: str) -> None:
+    """Raise CommandError if one kind of a connection's state would need more memory than a request may."""
+    if nbytes > limits.memory_bytes:
+        raise CommandError(
+            f"ERR the {what} of this connection would need at least {nbytes:,} bytes of memory, and the limit is "
+            f"{limits.memory_bytes:,} (limits.request_memory_bytes); {remedy}, or raise the setting on every node"
+        )

@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from fastkv.api.redis.script_flushes import ScriptFlushes
 from fastkv.service.node_service import NodeService
 
 SHARING_MIN_VERSION = 6
@@ -14,6 +15,7 @@ SHARING_MIN_VERSION = 6
 CHANNEL = b"\0scripts"
 """The internal channel on which nodes share loaded scripts."""
 FLUSH_CHANNEL = b"\0script-flush"
+"""Replaced by `script_flushes` in protocol version 11."""
 REQUEST_CHANNEL = b"\0script-request"
 """Carries a SHA-1."""
 RESPONSE_CHANNEL = b"\0script-response"
@@ -21,7 +23,7 @@ RESPONSE_CHANNEL = b"\0script-response"
 SHA_BYTES = 40
 FETCH_TIMEOUT_S = 0.5
 MAX_FETCHES = 64
-"""The maximum number of scripts that one command fetches."""
+"""How many scripts one command fetches at a time."""
 
 
 @dataclass(slots=True)
@@ -37,19 +39,18 @@ class ScriptSharing:
         self._service = service
         self._scripts = scripts = service.commands.scripts
         self._fetches: dict[bytes, _Fetch] = {}
-        self._service.internal_channels[CHANNEL] = scripts.add
+        self.flushes = ScriptFlushes(scripts, service.peers)
+        self._service.internal_channels[CHANNEL] = self._add
         self._service.internal_channels[REQUEST_CHANNEL] = self._on_request
         self._service.internal_channels[RESPONSE_CHANNEL] = self._on_response
         self._service.internal_channels[FLUSH_CHANNEL] = lambda _: scripts.flush()
 
     async def fetch(self, names: Sequence[bytes]) -> None:
         """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""
-        missing = {name.lower() for name in names[:MAX_FETCHES] if self._scripts.source(name) is None}
-        if missing and self._service.protocol_version >= SHARING_MIN_VERSION:
-            status = self._service.status()
-            # A node that has just started may know its leader before it has received any status.
-            if peers := len({*status.peers, status.leader} - {"", status.node_id}):
-                await asyncio.gather(*(self._fetch_one(name, peers) for name in missing if len(name) == SHA_BYTES))
+        missing = {name.lower() for name in names if self._scripts.source(name) is None}
+        peers = sum(map(self._service.peers.is_responsive, self._service.peers.link_states)) if missing else 0
+        if peers and self._service.protocol_version >= SHARING_MIN_VERSION:
+            await asyncio.gather(*(self._fetch_one(name, peers) for name in missing if len(name) == SHA_BYTES))
 
     async def _fetch_one(self, name: bytes, peers: int) -> None:
         fetch = self._fetches.get(name)
@@ -65,9 +66,14 @@ class ScriptSharing:
             timer.cancel()
             self._fetches.pop(name).done.set()
 
+    def _add(self, source: bytes) -> None:
+        if not self.flushes.spreading:
+            self._scripts.add(source)
+
     def _on_request(self, name: bytes) -> None:
         if len(name) == SHA_BYTES:
-            self._service.publish(RESPONSE_CHANNEL, name + (self._scripts.source(name) or b""))
+            source = None if self.flushes.spreading else self._scripts.source(name)
+            self._service.publish(RESPONSE_CHANNEL, name + (source or b""))
 
     def _on_response(self, message: bytes) -> None:
         name, text = message[:SHA_BYTES], message[SHA_BYTES:]
@@ -76,7 +82,7 @@ class ScriptSharing:
             return
         fetch.missing_responses -= 1
         if text and hashlib.sha1(text).hexdigest().encode() == name:
-            self._scripts.add(text)
+            self._add(text)
             fetch.done.set()
         elif fetch.missing_responses <= 0:
             fetch.done.set()

@@ -27,11 +27,13 @@ from fastkv.api.redis.commands import client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
+from fastkv.api.redis.globs import set_max_steps
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
 from fastkv.api.redis.moved_slots import SlotFollower
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import CommandError, encode
+from fastkv.api.redis.script_calls import ScriptCalls
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
 from fastkv.api.redis.shard import list_endpoints
 from fastkv.config import NodeConfig, bind_addresses
@@ -88,6 +90,7 @@ class RedisServer:
     ) -> None:
         set_dump_target(parse_target(config.server.redis_rdb_target))
         set_redis_version(config.server.redis_version)
+        set_max_steps(config.limits.pattern_steps)
         self._config = config
         self.receive_budget = ReceiveBudget.of(config.limits)
         """Shared with the other protocols that authenticate a client before it may send a large request."""
@@ -97,6 +100,7 @@ class RedisServer:
         self._clients = ClientRegistry(service, backups, self._observe_all)
         self._clients.service.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
+        service.commands.scripts.server_commands = ScriptCalls(self._clients).execute
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         service.shards.local.list_nodes = partial(list_endpoints, self._clients)
         self._slot_follower = SlotFollower(self._clients)

@@ -18,14 +18,13 @@ from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.acl_rules import escape_name
-from fastkv.api.redis.client_info import ClientInfo, ProxyStage
+from fastkv.api.redis.client_info import ClientInfo, ProxyStage, shown
 from fastkv.api.redis.client_pause import ClientPause, PauseMode
 from fastkv.api.redis.denial_log import Denial, DenialLog
 from fastkv.api.redis.diagnostics.command_stats import CommandStats
 from fastkv.api.redis.diagnostics.monitor import Monitor
 from fastkv.api.redis.diagnostics.slow_commands import log_slow_command
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, REDIS_CHANNEL_DENIED, TIMEOUT_TICKS, error_for_status
-from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES
 from fastkv.api.redis.master import MasterTracker
 from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
@@ -66,7 +65,7 @@ class ClientRegistry:
         self.channels = PubSubRegistry(service.config.limits.subscriber_bytes)
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
         service.commands.scripts.budget_bytes = budget.share(16)
-        self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32, MAX_PEER_CHANNELS_BYTES))
+        self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32))
         self.counts.on_counted = service.gaps.note_left_out
         service.gaps.on_gap = self.channels.close_listeners
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
@@ -77,7 +76,7 @@ class ClientRegistry:
         """Whether the node is stopping, but others may still send clients to it as their primary."""
         self.may_spublish = asyncio.Event()
         """Cleared while the subscribers of this shard's channels may still listen at the source of its split."""
-        self.denials = DenialLog()
+        self.denials = DenialLog(service.diagnostics.settings)
         self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
@@ -155,9 +154,7 @@ class Session:
         self.reset()
 
     def reset(self) -> None:
-        """Set the initial state, on connect and on RESET."""
-        for _ in self.subscriber.unsubscribe_all():
-            continue
+        """Set the initial state, on connect and on RESET, which ends the subscriptions first."""
         self.stop_observing()
         self.reset_transaction()
         self.state.reset(stale=self.service.config.server.redis_reads == "stale")
@@ -215,7 +212,8 @@ class Session:
 
     def set_name(self, name: bytes) -> None:
         """Name the client, also in the slow log."""
-        self.info.name, self.state.label = name, f"{self.info.peer} {escape_name(self.caller.name)} ".encode() + name
+        self.info.name = name
+        self.state.label = f"{self.info.peer} {escape_name(self.caller.name)} {shown(name)}".encode()
 
     def require_db(self) -> int:
         """Return the database for the next command, including a SELECT that is queued. Raise CommandError if unknown.
@@ -389,7 +387,7 @@ class Session:
 
     def log_denial(self, denial: Denial) -> None:
         """Add an entry to ACL LOG."""
-        client = f"id={self.id} addr={self.info.peer} name={self.info.name.decode()} db={self.state.db}"
+        client = f"id={self.id} addr={self.info.peer} name={shown(self.info.name)} db={self.state.db}"
         self.clients.denials.add(denial, client)
 
     def log_if_denied(self, error: CommandError, name: bytes) -> None:

@@ -13,7 +13,7 @@ from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.marks import mark
 from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
-from fastkv._core.redis.footprint import MAX_KEYS, DbKey, Footprint
+from fastkv._core.redis.footprint import DbKey, Footprint
 from fastkv._core.redis.requests import ClientFlag, tracked_commands
 from fastkv._core.state.changes.changed_keys import ChangedKeys
 from fastkv.kv.state_machine import StateMachine
@@ -27,7 +27,7 @@ class Listener(Protocol):
 
     @property
     def prefixes(self) -> tuple[bytes, ...]:
-        """The prefixes under which it needs all changes."""
+        """The prefixes under which it needs all changes. They are sorted, and none starts with another."""
 
     @property
     def readers(self) -> Collection[bytes]:
@@ -128,7 +128,7 @@ class ChangeFeed:
     def add_declared(self, revision: int, requests: bytes, start: int, stop: int) -> None:
         """Pass on the declared keys of requests whose footprints may be missing. They were sent at `revision`."""
         for client_id, flags, db, commands in tracked_commands(requests, start, stop):
-            footprint = Footprint(client_id, bool(flags & ClientFlag.TRACKS_READS))
+            footprint = Footprint(client_id, bool(flags & ClientFlag.TRACKS_READS), self._machine.limits.memory_bytes)
             for arguments in commands:
                 for key in _declared_reads(arguments):
                     footprint.add_read(db, key)
@@ -140,4 +140,4 @@ def _declared_reads(arguments: list[bytes]) -> list[bytes]:
     if command is None or (command.traits & CommandTrait.WRITES and not command.traits & CommandTrait.RUNS_SCRIPT):
         return []
     keys = dict.fromkeys(command.keys.find(arguments) or ())
-    return [key for key in keys if len(key) <= MAX_KEY_BYTES][: MAX_KEYS + 1]
+    return [key for key in keys if len(key) <= MAX_KEY_BYTES]

@@ -15,12 +15,13 @@ from fastkv.service.diagnostics.fields import Json
 
 log = logging.getLogger(__name__)
 
+ACL_LOG_ENTRIES = "logging.acl_log_entries"
 REDIS_TIMEOUT = "server.redis_timeout_s"
 TRACKED_KEYS = "limits.tracked_keys"
 NAMES = (
     "logging.level", "logging.slow_log_us", "logging.slow_log_entries", "logging.latency_spike_ms",
     "limits.user_requests_per_s", "limits.user_requests_in_flight", "limits.address_requests_per_s",
-    "limits.address_requests_in_flight", TRACKED_KEYS, REDIS_TIMEOUT,
+    "limits.address_requests_in_flight", TRACKED_KEYS, REDIS_TIMEOUT, ACL_LOG_ENTRIES,
 )  # fmt: skip
 
 

@@ -7,8 +7,7 @@ import tracemalloc
 import pytest
 
 from fastkv._core.redis.scan_cursors import MAX_KEYS_BYTES, ScanCursors
-from fastkv.api.redis import limits
-from fastkv.api.redis.dispatch import COMMANDS
+from fastkv.api.redis import globs
 from fastkv.api.redis.replies import encode
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.conftest import LIMITS
@@ -73,21 +72,42 @@ def test_a_transaction_is_bounded(share, first):
     assert conn.replies("EXEC", "GET n") == ["EXECABORT", None]
 
 
-def test_watched_keys_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_WATCHED_KEYS", 2)
-    assert conn("WATCH a b") == conn("WATCH a") == OK
-    assert is_error(conn("WATCH c"), "at most 2 keys")
-    conn("MULTI")
-    assert is_error(conn("EXEC"), "EXECABORT")
+@pytest.fixture
+def small(served, monkeypatch) -> Client:
+    """Provide a client of a node whose session commands may use 1 MiB."""
+    monkeypatch.setattr(served.machine, "limits", served.machine.limits._replace(memory_bytes=MIB))
+    return served.connect()
 
 
-@pytest.mark.parametrize(("command", "length", "fitting"), [("SUBSCRIBE", MIB, 7), ("PSUBSCRIBE", 1984, 128)])
-def test_subscriptions_are_bounded(conn: Client, command: str, length: int, fitting: int) -> None:
-    *names, extra = [(b"%d" % number).ljust(length, b"x") for number in range(fitting + 1)]
-    assert len(parse(conn.output((command, *names)))) == fitting
-    assert is_error(conn(command, extra), "unsubscribe first")
-    conn(command.replace("SUB", "UNSUB"), names[0])
-    assert conn(command, extra)[2] == fitting
+def test_watched_keys_have_the_memory_of_a_request(small: Client) -> None:
+    keys = [b"%3904d" % number for number in range(256)]
+    assert small("WATCH", *keys[:200]) == small("WATCH", *keys[100:]) == OK
+    assert is_error(small("WATCH c"), "(limits.request_memory_bytes); watch fewer")
+    small("MULTI")
+    assert is_error(small("EXEC"), "EXECABORT")
+
+
+@pytest.mark.parametrize(("command", "length"), [("SUBSCRIBE", 3648), ("SSUBSCRIBE", 3648), ("PSUBSCRIBE", 3296)])
+def test_subscriptions_have_the_memory_of_a_request(small: Client, command: str, length: int) -> None:
+    *names, extra = [(b"%d" % number).ljust(length, b"x") for number in range(257)]
+    assert len(parse(small.output((command, *names)))) == 256
+    assert is_error(small(command, extra), "(limits.request_memory_bytes); unsubscribe first")
+    small(command.replace("SUBSCRIBE", "UNSUBSCRIBE"), names[0])
+    assert small(command, extra)[2] == 256
+
+
+def test_tracked_prefixes_have_a_share_of_the_memory_of_a_request(small: Client) -> None:
+    assert small("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a" * 30_000) == OK
+    assert is_error(small("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "b" * 3000), "limits.request_memory_bytes")
+
+
+def test_a_long_name_is_limited_only_by_the_reply_of_client_list(small: Client) -> None:
+    name = b"n" * 200_000
+    assert small("CLIENT", "SETNAME", name) == OK
+    assert small("CLIENT GETNAME") == name
+    assert name in small("CLIENT LIST")
+    small("CLIENT", "SETINFO", "LIB-NAME", name)
+    assert is_error(small("CLIENT LIST"), "reply too large")
 
 
 def test_keys_is_bounded(serve):
@@ -97,23 +117,23 @@ def test_keys_is_bounded(serve):
     assert is_error(conn("KEYS *"), "reply too large")
 
 
-@pytest.mark.parametrize(
-    ("command", "error"),
-    [
-        (("CLIENT", "SETNAME", "n" * 1025), "longer than 1024 bytes"),
-        (("COMMAND", "INFO", *["client"] * 257), "too many names"),
-        (("COMMAND", "DOCS", *["client"] * 257), "too many names"),
-        (("CONFIG", "GET", *["*"] * 257), "too many names"),
-    ],
-    ids=["setname", "info", "docs", "config"],
-)
-def test_expensive_arguments_are_bounded(conn: Client, command: tuple[str, ...], error: str) -> None:
-    assert is_error(conn(*command), error)
+def test_lookups_are_limited_only_by_their_reply(small: Client) -> None:
+    assert len(small("COMMAND", "INFO", *["get"] * 600)) == 600
+    assert small("COMMAND", "DOCS", *["get"] * 600, "set") == small("COMMAND DOCS get set")
+    assert small("CONFIG", "GET", *["x"] * 600, "save") == [b"save", b""]
+    assert is_error(small("COMMAND", "INFO", *["client"] * 600), "reply too large")
+
+
+def test_the_steps_of_a_pattern_are_a_setting(serve, monkeypatch):
+    monkeypatch.setattr(globs, "_max_steps", 0)     # restores it afterwards
+    served = serve(limits={"pattern_steps": 64 * MIB})
+    served.connect()("SUBSCRIBE", "a" * 4096)
+    assert served.connect()("PUBSUB", "CHANNELS", "*[" + "b" * 10_000 + "]*") == []
 
 
 def test_a_pattern_that_takes_too_many_steps_is_refused(served, conn):
     served.connect()("SUBSCRIBE", "a" * 4096)
-    assert is_error(conn("PUBSUB", "CHANNELS", "*[" + "b" * 10_000 + "]*"), "pattern too costly")
+    assert is_error(conn("PUBSUB", "CHANNELS", "*[" + "b" * 10_000 + "]*"), "(limits.pattern_steps)")
 
 
 def test_a_subscriber_whose_pattern_takes_too_many_steps_is_disconnected(served, conn, caplog):
@@ -129,20 +149,6 @@ def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(conn: Clie
     assert is_error(conn("CLIENT REPLY SKIP"), "not allowed inside a transaction")
 
 
-@pytest.mark.integration
-def test_a_command_in_python_limits_its_arguments_or_handles_them_in_slices(conn: Client) -> None:
-    variadic = {name: each for name, each in COMMANDS.items() if each.on_session and each.arity < 0 and not each.group}
-    sliced = set(b"unsubscribe punsubscribe sunsubscribe pubsub|numsub pubsub|shardnumsub".split())
-    for name in sorted(variadic.keys() - sliced):
-        arguments = [b"id"] * (min(variadic[name].max_arguments, 140_000) + 1)
-        assert is_error(conn(*name.split(b"|"), *arguments), f"too many arguments for '{name.decode()}'"), name
-    assert conn("RESET") == b"RESET"
-    assert conn("CLIENT", "KILL", *["TYPE", "master"] * 9000) == 0
-    assert conn("MULTI") == OK
-    assert is_error(conn("INFO", *arguments), "too many arguments")
-    assert is_error(conn("EXEC"), "EXECABORT")
-
-
 def test_the_keys_of_cursors_are_limited_by_size() -> None:
     cursors = ScanCursors()
     issued = [cursors.remember(b"%4096d" % number) for number in range(2000) for _ in range(2)]
@@ -153,7 +159,7 @@ def test_cached_scripts_have_a_share_of_the_memory_budget(share):
     served = share(limits={"memory_bytes": 256 * MIB})
     for number in range(20):
         served.service.commands.scripts.add(bytes([number]) * MIB)
-    assert len(served.service.commands.scripts) == 16
+    assert len(served.service.commands.scripts) == 15
 
 
 def test_long_blocked_commands_have_a_share_of_the_memory_budget(share):

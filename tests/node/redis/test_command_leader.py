@@ -111,4 +111,4 @@ def test_a_follower_sends_a_script_that_was_loaded_after_noscript():
             request = submit(lab, follower, f"EVALSHA {hashlib.sha1(source).hexdigest()} 0")
             lab.wait(lambda request=request: request.status is not None, "the reply")
             assert request.payload.startswith(expected)
-            follower.process.node.commands.engine.scripts.load(source)
+            follower.process.node.commands.engine.scripts.add(source)

@@ -10,6 +10,7 @@
 from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport Status
+from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport wrong_arity
@@ -18,6 +19,7 @@ from fastkv._core.redis.commands.scripting cimport (
     MAX_SHEBANG_BYTES, Scripts, check_flags, run_with_flags, to_flags, to_key_count,
 )
 from fastkv._core.redis.context cimport Context, NO_SCRIPT, RUNS_SCRIPT, WRITES
+from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 
 import hashlib
@@ -25,7 +27,6 @@ import json
 import re
 
 from fastkv._core.redis.errors import Abort, ReplyError
-from fastkv._core.redis.glob import match_within
 from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS, INVALID_NAME
 from fastkv._core.redis.payload import PayloadCursor
@@ -35,9 +36,7 @@ from fastkv.rdb import kinds
 SOURCE_PREFIX = b"\xff\xffl"
 
 cdef enum:
-    MAX_TOTAL_BYTES = 16 << 20
     MAX_NAME_BYTES = 1024
-    MAX_MATCH_STEPS = 100_000
 
 cdef bytes CATALOG_KEY = b"\xff\xffc", FUNCTION_PREFIX = b"\xff\xfff", NOT_FOUND = b"ERR Function not found"
 cdef tuple HELP = (
@@ -126,13 +125,16 @@ cdef int add_library(Context c, dict catalog, bytes source) except -1:
     return c.workspace.write(SOURCE_PREFIX + library, source)
 
 
-cdef int save_catalog(Context c, dict catalog) except -1:
+cdef int save_catalog(Context c, dict catalog, bint has_added) except -1:
+    """Store the catalog. The libraries together must fit the reply of FUNCTION DUMP."""
+    cdef int64_t limit_bytes = allowed(&c.workspace.limits, Limit.REPLY_SIZE)
     cdef bytes encoded = json.dumps(catalog, sort_keys=True).encode() if catalog else None
     cdef int64_t nbytes = len(encoded or b"") + sum([library["bytes"] for library in catalog.values()])
-    if nbytes > MAX_TOTAL_BYTES:
+    if has_added and nbytes > limit_bytes:
         raise Abort(
-            b"ERR the function libraries would take %d bytes, and the limit is %d; delete some with FUNCTION DELETE"
-            % (nbytes, MAX_TOTAL_BYTES), Status.VALUE_TOO_LARGE)
+            b"ERR the function libraries would take %d bytes, and the limit is %d (a quarter of "
+            b"limits.request_memory_bytes); delete some with FUNCTION DELETE, or raise the setting on every node"
+            % (nbytes, limit_bytes), Status.VALUE_TOO_LARGE)
     return c.workspace.write(CATALOG_KEY, encoded) if encoded != c.workspace.read(CATALOG_KEY) else 0
 
 
@@ -198,9 +200,7 @@ def _list(Context c, dict catalog, list words):
 
 cdef bint is_match(Context c, bytes pattern, str name) except -1:
     c.workspace.spend(10 + len(pattern))
-    if (found := match_within(pattern.lower(), name.lower().encode(), MAX_MATCH_STEPS)) is None:
-        raise ReplyError(b"ERR the pattern of LIBRARYNAME is too complex; use a shorter one")
-    return found
+    return matches(c.workspace, pattern.lower(), name.lower().encode())
 
 
 cdef int write_functions(Context c, dict functions) except -1:
@@ -296,7 +296,7 @@ cdef int manage(Context c, Arguments arguments) except -1:
         raise wrong_arity(b"function|" + name)
     cdef dict catalog = json.loads(c.workspace.read(CATALOG_KEY) or b"{}")
     handler(c, catalog, arguments[2:])
-    return save_catalog(c, catalog)
+    return save_catalog(c, catalog, name in (b"load", b"restore"))
 
 
 # -- FCALL -------------------------------------------------------------------------------------------------------------

@@ -12,20 +12,22 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 from fastkv._core.redis.lua.script_slots cimport ScriptSlots
-from fastkv._core.redis.workspace cimport Pages, Workspace
+from fastkv._core.redis.workspace cimport Pages
 
 import hashlib
 from collections import OrderedDict
 
-from fastkv._core.redis.errors import Abort, ReplyError
+from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.key_specs import CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS
 
-MAX_SCRIPTS = 10_000
-MAX_SCRIPT_BYTES = 32 << 20
-"""The limit on the total source size. Beyond either limit, the least recently used script is evicted."""
-
+LOAD_SCRIPT = b"script:load"
+"""The internal command with which a node compiles the source of SCRIPT LOAD."""
 MAX_CROSS_SLOT_NAMES = 100
+
+cdef enum:
+    DEFAULT_BUDGET_BYTES = 16 << 20
+    SCRIPT_BYTES = 320              # the memory of a cached script, besides its source
 
 cdef dict FLAG_BITS = {b"no-writes": NO_WRITES, b"no-cluster": NO_CLUSTER, b"allow-cross-slot-keys": CROSSES_SLOTS}
 cdef bytes NOT_CACHED = b"NOSCRIPT No matching script. Please use EVAL."
@@ -72,7 +74,8 @@ cdef class Scripts:
     """The scripts that a node has received, by their SHA-1 in lower-case hexadecimal."""
 
     def __cinit__(self):
-        self.cached, self.budget_bytes = OrderedDict(), MAX_SCRIPT_BYTES
+        self.cached = OrderedDict()
+        self.budget_bytes = DEFAULT_BUDGET_BYTES
         self.cross_slot_calls = {}
 
     def __len__(self):
@@ -81,18 +84,6 @@ cdef class Scripts:
     def add(self, bytes source not None):
         """Cache a script without compiling it, and return its SHA-1."""
         return self.keep(self.script_for(source))
-
-    def load(self, bytes source not None):
-        """Compile and cache a script, and return its SHA-1. Raises ReplyError if it is invalid or exceeds a limit."""
-        cdef Script script = self.script_for(source)
-        cdef Interpreter interpreter = self.take_interpreter()
-        try:
-            compile_script(interpreter, Workspace.__new__(Workspace), script)   # an empty workspace limits the time
-        except Abort as abort:
-            raise ReplyError(abort.text) from None
-        finally:
-            self.interpreter = interpreter
-        return self.keep(script)
 
     def source(self, bytes name not None):
         """Return the source of a script, or None if it is not cached. `name` may be in any case."""
@@ -125,7 +116,7 @@ cdef class Scripts:
             return script.name
         self.cached[script.name] = script
         self.nbytes += len(script.source)
-        while len(self.cached) > MAX_SCRIPTS or self.nbytes > min(MAX_SCRIPT_BYTES, self.budget_bytes):
+        while len(self.cached) > 1 and self.nbytes + SCRIPT_BYTES * len(self.cached) > self.budget_bytes:
             self.nbytes -= len((<Script>self.cached.popitem(last=False)[1]).source)
             self.evicted += 1
         return script.name
@@ -142,6 +133,22 @@ cdef int compile_script(Interpreter interpreter, Pages meter, Script script) exc
     if not script.code_offset and script.source.startswith(b"#!"):
         script.parse_shebang()
     return interpreter.compile(meter, script.name, script.source, script.code_offset)
+
+
+def load_script(Context c not None, list arguments not None):
+    """Execute LOAD_SCRIPT: compile and cache a script, and reply with its SHA-1 or the compiler's error."""
+    cdef Scripts scripts = <Scripts>c.shared.scripts
+    cdef Script script = scripts.script_for(arguments[1])
+    cdef Interpreter interpreter = scripts.take_interpreter()
+    try:
+        compile_script(interpreter, c.workspace, script)
+    except ReplyError as error:
+        c.reply.error(error.text)
+        return False
+    finally:
+        scripts.interpreter = interpreter
+    c.reply.bulk(scripts.keep(script))
+    return True
 
 
 cdef int64_t to_key_count(Arguments arguments, bytes message) except -1:

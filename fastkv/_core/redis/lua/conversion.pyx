@@ -68,6 +68,16 @@ cdef const char* push_aggregate(State L, Vm* vm, char kind, int count, const cha
     return at
 
 
+cdef void push_verbatim(State L, const char* text, size_t nbytes) noexcept nogil:
+    """Push a verbatim string, which starts with three letters for its format and a colon."""
+    lua.createtable(L, 0, 2)
+    lua.pushlstring(L, text, 3)
+    lua.setfield(L, -2, "format")
+    lua.pushlstring(L, text + 4, nbytes - 4)
+    lua.setfield(L, -2, "string")
+    wrap_in_table(L, "verbatim_string")
+
+
 cdef void push_reply(State L, Vm* vm, const char* reply, size_t nbytes) noexcept nogil:
     require(L, push_value(L, vm, reply, reply + nbytes) == reply + nbytes)
 
@@ -95,6 +105,11 @@ cdef const char* push_value(State L, Vm* vm, const char* reply, const char* stop
         wrap_in_table(L, "double")
     elif kind == b"_":
         lua.pushnil(L)
+    elif kind == b"=":
+        count = parse_integer(line)
+        require(L, 4 <= count <= stop - end - 4)
+        push_verbatim(L, end + 2, count)
+        end += 2 + count
     elif kind not in b"$*%~":
         lua.fail(L, "a command returned a reply of the unknown type '%c'", <int>kind)
     elif line[0] == b"-":

@@ -30,6 +30,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 
 import hashlib
 import logging
+from functools import partial
 
 from fastkv._core.redis.errors import ReplyError, over_limit
 from fastkv._core.redis.lua.library_loader import LOADER
@@ -51,6 +52,7 @@ cdef frozenset CONNECTION_COMMANDS = frozenset(b"""
     latency migrate module monitor multi psubscribe psync pubsub punsubscribe quit readonly readwrite replconf replicaof
     reset role save script sentinel shutdown slaveof slowlog ssubscribe subscribe sunsubscribe swapdb sync unsubscribe
     unwatch wait waitaof""".split())
+cdef tuple SERVER_COMMANDS = (b"info", b"pubsub")      # those of them that the node executes for a script
 cdef int[3] version
 
 
@@ -113,6 +115,30 @@ cdef const char* refusal(Context c, Command command, Arguments arguments) except
     return NULL
 
 
+cdef inline const char* take_reply(Context c, Py_ssize_t start, size_t* nbytes) noexcept:
+    """Remove the reply that begins at `start`, and return it."""
+    nbytes[0] = c.reply.length - start
+    c.reply.length = start
+    return <const char*>c.reply.data + start
+
+
+def _spend(Workspace workspace, Py_ssize_t work):
+    workspace.spend(work)
+
+
+cdef bint run_server_command(Context c, Arguments arguments, int protocol) except -1:
+    """Write the reply of one of SERVER_COMMANDS. Return False for any other command."""
+    execute = c.shared.scripts.server_commands
+    if execute is None or (<bytes>arguments[0]).lower() not in SERVER_COMMANDS:
+        return False
+    if c.shared.activity.on_script_command is not None:
+        c.note_called(arguments)
+    cdef bytes reply = execute(arguments[:], c.grants, c.db, protocol, partial(_spend, c.workspace))
+    c.reply.check_limit(len(reply))
+    c.reply.write(reply)
+    return True
+
+
 cdef const char* execute_command(State L, Run* run, size_t* nbytes) noexcept with gil:
     """Execute a command and return its reply, which is valid until the next one. Return NULL if interrupted."""
     cdef Context c = (<Interpreter>run.vm.owner).context
@@ -123,6 +149,8 @@ cdef const char* execute_command(State L, Run* run, size_t* nbytes) noexcept wit
     try:
         arguments = read_arguments(L, &run.vm)
         command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
+        if command is None and run_server_command(c, arguments, run.script_protocol):
+            return take_reply(c, start, nbytes)
         refused = refusal(c, command, arguments)
         if refused != NULL:
             nbytes[0] = strlen(refused)
@@ -135,8 +163,7 @@ cdef const char* execute_command(State L, Run* run, size_t* nbytes) noexcept wit
         if not c.run_nested(command, arguments):
             c.shared.activity.script_failures[command.metric] += 1
         c.shared.activity.script_calls[command.metric] += 1
-        nbytes[0], c.reply.length = c.reply.length - start, start
-        return <const char*>c.reply.data + start
+        return take_reply(c, start, nbytes)
     except BaseException as error:
         interrupt(&run.vm, error)
         return NULL

@@ -5,6 +5,14 @@ from libc.stdint cimport uint64_t
 from fastkv._core.internal_key cimport db_of, key_bytes, to_user
 from fastkv._core.state.changes.history cimport Event, History, HistoryPosition
 
+from bisect import bisect_right
+
+
+cpdef bytes find_prefix(prefixes, bytes key):
+    """Return the prefix with which a key starts, or None. The prefixes are sorted, and none starts with another."""
+    cdef Py_ssize_t after = bisect_right(prefixes, key) if prefixes else 0
+    return prefixes[after - 1] if after and key.startswith(prefixes[after - 1]) else None
+
 
 cdef class ChangedKeys:
     """Reads the changes after revision `after`. It is valid until the history changes."""
@@ -18,7 +26,7 @@ cdef class ChangedKeys:
     def take(self, uint64_t until, names, tuple prefixes not None, Py_ssize_t limit):
         """Advance past revision `until`. Return (database, key) of the changes to `names`, and under `prefixes`.
 
-        Return None if they are more than `limit`.
+        Return None if they are more than `limit`. `prefixes` is as for `find_prefix`.
         """
         cdef HistoryPosition after = self.position
         cdef dict found = {}
@@ -29,6 +37,6 @@ cdef class ChangedKeys:
             self.position = after
             if is_wanted and len(found) <= limit:
                 key = key_bytes(to_user(event.key, event.key_len))
-                if key in names or key.startswith(prefixes):
+                if key in names or find_prefix(prefixes, key) is not None:
                     found[db_of(event.key, event.key_len), key] = None
         return list(found) if len(found) <= limit else None

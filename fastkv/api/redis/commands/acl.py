@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import filterfalse, islice
 
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
@@ -22,7 +22,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.replies import OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 from fastkv.kv.auth import ADMIN, AuthDocument, Role, User
-from fastkv.service.slices import pause
+from fastkv.service.slices import in_chunks, pause
 
 Table = Mapping[bytes, Command]
 
@@ -101,18 +101,21 @@ async def denials(session: Session, arguments: Sequence[bytes]) -> Reply:
     ]
 
 
-def _denied_key(grants: Grants, access: int, keys: Iterable[bytes], db: int) -> bytes | None:
-    return next((key for key in keys if not grants.covers(access, key, key + b"\0", db)), None)
+async def _find_denied(names: Sequence[bytes], is_allowed: Callable[[bytes], bool]) -> bytes | None:
+    async for chunk in in_chunks(names):
+        if (denied := next(filterfalse(is_allowed, chunk), None)) is not None:
+            return denied
+    return None
 
 
-def _find_denied_key(grants: Grants, command: Command, arguments: Sequence[bytes], db: int) -> bytes | None:
+async def _find_denied_key(grants: Grants, command: Command, arguments: Sequence[bytes], db: int) -> bytes | None:
     """Return a key that the command may not access, or None. Raise CommandError if only its handler could tell."""
     if grants.covers_everything(KeyAccess.READS) and grants.covers_everything(KeyAccess.WRITES):
         return None
     keys = command.keys.find(arguments) or ()
     if not command.has(CommandTrait.SCANS | CommandTrait.RUNS_SCRIPT) and command.name not in UNDECLARED_KEYS:
-        unreadable = _denied_key(grants, KeyAccess.READS, keys, db)
-        unwritable = _denied_key(grants, KeyAccess.WRITES, keys, db)
+        unreadable = await _find_denied(keys, lambda key: grants.covers(KeyAccess.READS, key, key + b"\0", db))
+        unwritable = await _find_denied(keys, lambda key: grants.covers(KeyAccess.WRITES, key, key + b"\0", db))
         if not command.writes:
             return unreadable
         reading, first = READING_OPTIONS.get(command.name, (set(), len(arguments)))
@@ -208,9 +211,9 @@ class _Descriptions:
             denied = None if grants.covers_channels(KeyAccess.WRITES, words[1], words[1] + b"\0") else words[1]
         elif (kind := SUBSCRIPTIONS.get(command.name)) is not None:
             databases = session.service.config.limits.databases
-            denied = next((each for each in words[1:] if not may_subscribe(grants, each, kind, databases)), None)
+            denied = await _find_denied(words[1:], lambda each: may_subscribe(grants, each, kind, databases))
         elif command.in_engine:
-            noun, denied = b"key", _find_denied_key(grants, command, words, session.require_db())
+            noun, denied = b"key", await _find_denied_key(grants, command, words, session.require_db())
         if denied is None:
             return OK
         return b"User %b has no permissions to access the '%b' %b" % (arguments[0], denied, noun)

@@ -1,11 +1,17 @@
-"""Parsers for the arguments of session commands."""
+"""Parsers for the arguments of session commands, and loops over any number of them."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
+from typing import Any, TypeVar
 
-from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError
+from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError, EncodedReply, Reply, ReplySequence, encode
+from fastkv.api.redis.session import Session
+from fastkv.service.slices import in_chunks
+
+T = TypeVar("T")
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 
@@ -22,3 +28,22 @@ def parse_int64(text: bytes, message: str = NOT_AN_INTEGER) -> int:
 def is_flush_mode(arguments: Sequence[bytes]) -> bool:
     """Return whether the arguments are valid for a FLUSH command: none, ASYNC or SYNC."""
     return [argument.lower() for argument in arguments] in ([], [b"async"], [b"sync"])
+
+
+async def encode_array(session: Session, items: Sequence[T], to_reply: Callable[[T], Reply] | None = None) -> Reply:
+    """Encode an array with an element for each argument of a command, in slices and within the limit on a reply."""
+    budget = ReplyBudget(session.service.request_limits)
+    parts = [b"*%d\r\n" % len(items)]
+    async for chunk in in_chunks(items):
+        elements: Iterable[Any] = chunk if to_reply is None else map(to_reply, chunk)
+        parts.append(encode(ReplySequence(elements), session.state.protocol))
+        budget.spend(len(parts[-1]))
+    return EncodedReply(b"".join(parts))
+
+
+async def select_known(arguments: Sequence[bytes], known: Container[bytes]) -> list[bytes]:
+    """Return the distinct arguments that are `known`, in lower case."""
+    found: dict[bytes, None] = {}
+    async for chunk in in_chunks(arguments):
+        found |= {name: None for name in map(bytes.lower, chunk) if name in known}
+    return list(found)

@@ -19,11 +19,13 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name, validate_name
 from fastkv.api.redis.commands.tracking import redirect_of
+from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.net.peer_address import format_address
+from fastkv.service.slices import in_chunks
 from fastkv.wire.peer_requests import ClientCommand, PeerReply
 
 TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
@@ -194,10 +196,19 @@ async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def list_clients(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT LIST [TYPE type] [ID id …]: describe the connections of all reachable nodes."""
+    if len(arguments) < 2 or arguments[0].lower() != b"id":
+        return VerbatimString(await _list_all(session, arguments))
+    ids: dict[bytes, None] = {}
+    async for chunk in in_chunks(arguments[1:]):
+        ids |= dict.fromkeys(chunk)
+    return VerbatimString(b"".join([await _list_all(session, [b"id", *chunk]) async for chunk in in_chunks(list(ids))]))
+
+
+async def _list_all(session: Session, arguments: Sequence[bytes]) -> bytes:
     async with session.timeout(Status.TIMEOUT), session.clients.listing:
         local = _list_local(_visible(session, "status"), arguments)
         replies = await _ask_peers(session, "status", [b"list", *arguments])
-    return VerbatimString(b"".join([local, *(_body_of(reply) for reply in replies.values() if reply is not None)]))
+    return b"".join([local, *(_body_of(reply) for reply in replies.values() if reply is not None)])
 
 
 def _list_local(shown: list[Session], arguments: Sequence[bytes]) -> bytes:
@@ -212,6 +223,9 @@ def _list_local(shown: list[Session], arguments: Sequence[bytes]) -> bytes:
             shown = [each for each in shown if each.id in wanted]
         case _:
             raise CommandError(SYNTAX_ERROR)
+    if shown:       # names have no limit of their own
+        names = (name for each in shown for name in (each.info.name, each.info.library, each.info.library_version))
+        ReplyBudget(shown[0].service.request_limits).spend(sum(map(len, names)))
     return "".join(f"{_format_client(each)}\n" for each in shown).encode()
 
 
@@ -225,6 +239,8 @@ def _of_type(kind: bytes) -> Callable[[Session], bool]:
 
 async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT KILL host:port | filter value …: close the connections that match all filters, on all nodes."""
+    if len(arguments) > 1:
+        arguments = await _last_filters(arguments)
     await session.confirm_permissions()
     killed = _kill_local(_visible(session, "members"), arguments, session)
     at_most_one = len(arguments) == 1 or any(name.lower() in (b"id", b"addr") for name in arguments[::2])
@@ -237,6 +253,15 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
     if not killed:
         raise CommandError("ERR No such client")
     return OK
+
+
+async def _last_filters(options: Sequence[bytes]) -> list[bytes]:
+    """Check the options of CLIENT KILL, and return the last value of each. As in Redis, it replaces the others."""
+    last: dict[bytes, bytes] = {}
+    async for chunk in in_chunks(options):
+        _parse_kill_filters(chunk)
+        last |= zip(map(bytes.lower, chunk[::2]), chunk[1::2], strict=True)
+    return [word for option in last.items() for word in option]
 
 
 def _check_users_exist(session: Session, filters: Sequence[bytes]) -> None:

@@ -8,10 +8,10 @@ from functools import cache
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys, RadiusKeys, SortKeys, StreamKeys
 from fastkv.api.redis.command_table import Command, find, subcommands_of, with_engine_subcommands
+from fastkv.api.redis.commands.arguments import encode_array, select_known
 from fastkv.api.redis.commands.command_flags import categories_of, flags_of, tips_of
 from fastkv.api.redis.commands.key_flags import READS, declared_flags, key_flags
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import (
     SYNTAX_ERROR,
     CommandError,
@@ -42,9 +42,11 @@ def build_commands(table: Table) -> Sequence[Command]:
 
     async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND INFO [name …]: describe commands. COMMAND alone describes all."""
-        check_lookups(arguments)
-        names = [argument.lower() for argument in arguments] or _top_level_names(table)
-        return [encoded_entry(name, session.state.protocol) if name in described() else None for name in names]
+
+        def entry(name: bytes) -> Reply:
+            return encoded_entry(name.lower(), session.state.protocol) if name.lower() in described() else None
+
+        return await encode_array(session, arguments or _top_level_names(table), entry)
 
     async def count(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND COUNT."""
@@ -52,13 +54,12 @@ def build_commands(table: Table) -> Sequence[Command]:
 
     async def docs(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND DOCS [name …]."""
-        check_lookups(arguments)
-        names = [argument.lower() for argument in arguments] or _top_level_names(table)
-        return {name: _docs_entry(table, table[name]) for name in names if name in table}
+        names = await select_known(arguments, table) if arguments else _top_level_names(table)
+        return {name: _docs_entry(table, table[name]) for name in names}
 
     async def names(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND LIST [FILTERBY PATTERN pattern|ACLCAT category|MODULE name]."""
-        match [argument.lower() for argument in arguments]:
+        match [argument.lower() for argument in arguments[:4]]:
             case []:
                 return sorted(described())
             case [b"filterby", b"pattern", _]:
@@ -71,13 +72,13 @@ def build_commands(table: Table) -> Sequence[Command]:
 
     async def get_keys(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND GETKEYS command …: return the arguments that are keys."""
-        return _find_keys(described(), arguments)
+        return await encode_array(session, _find_keys(described(), arguments))
 
     async def get_keys_and_flags(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND GETKEYSANDFLAGS command …: return each key, and what the command does to it."""
         keys = _find_keys(described(), arguments)
         flags = [_words(each.split()) for each in key_flags(find(described(), arguments), arguments)]
-        return [[key, flags[-1 if position else 0]] for position, key in enumerate(keys)]
+        return await encode_array(session, range(len(keys)), lambda at: [keys[at], flags[-1 if at else 0]])
 
     return (
         Command("command", -1, on_session=describe, group=True),

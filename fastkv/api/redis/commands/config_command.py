@@ -14,7 +14,6 @@ from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.info import counters, memory_settings
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 from fastkv.config.memory_budget import MemoryBudget
@@ -76,7 +75,6 @@ def _values(session: Session) -> Mapping[str, object]:
 
 async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG GET pattern …: return the matching settings."""
-    check_lookups(arguments)
     session.info.checked_read_only |= list(arguments) in ([b"replica-read-only"], [b"slave-read-only"])
     names = [name.encode() for name in _values(session)]
     wanted = {name for pattern in arguments for name in await matching(pattern.lower(), names)}

@@ -10,14 +10,15 @@ from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.denial_log import Denial
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
 from fastkv.redaction import HIDDEN
 from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED
+from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.credentials import encode_plain
 
+NAME_CHARACTERS = bytes(range(0x21, 0x7F))
 DEFAULT_USER = b"default"
 """The user name that Redis clients send when they have only a password."""
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
@@ -92,7 +93,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
         protocol = parse_int64(arguments[0], "ERR Protocol version is not an integer or out of range")
         if protocol not in (2, 3):
             raise CommandError("NOPROTO unsupported protocol version")
-    login, name = _hello_options(arguments[1:])
+    login, name = await _hello_options(arguments[1:])
     if login is not None:
         await authenticate(session, *login)
     await authenticate_by_certificate(session)
@@ -112,10 +113,12 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     }
 
 
-def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
+async def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
     """Return the (user, password) pair and the client name. Each is None if not given."""
     login, name, at = None, None, 0
     while at < len(options):
+        if at > SMALL_STEPS:
+            await pause()
         match options[at].lower(), len(options) - at - 1:
             case b"auth", more if more >= 2:
                 login = options[at + 1], options[at + 2]
@@ -131,10 +134,8 @@ def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None
 
 
 def validate_name(text: bytes, what: str) -> bytes:
-    """Return `text`. Raise CommandError if it is too long or would break the format of CLIENT LIST."""
-    if len(text) > MAX_NAME_BYTES:
-        raise CommandError(f"ERR {what} cannot be longer than {MAX_NAME_BYTES} bytes.")
-    if all(0x21 <= byte <= 0x7E for byte in text):
+    """Return `text`. Raise CommandError if it would break the format of CLIENT LIST."""
+    if not text.translate(None, NAME_CHARACTERS):
         return text
     raise CommandError(f"ERR {what} cannot contain spaces, newlines or special characters.")
 
@@ -158,6 +159,8 @@ async def quit_connection(session: Session, arguments: Sequence[bytes]) -> Reply
 
 async def reset(session: Session, arguments: Sequence[bytes]) -> Reply:
     """RESET: return the connection to its initial state."""
+    for _ in session.subscriber.unsubscribe_all():
+        await pause()
     session.reset()
     await session.authenticate()     # by the client certificate, if there is one
     return SimpleString("RESET")

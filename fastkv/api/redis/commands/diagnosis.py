@@ -7,7 +7,7 @@ from itertools import accumulate
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.command_table import Command, help_command
-from fastkv.api.redis.commands.arguments import parse_int64
+from fastkv.api.redis.commands.arguments import parse_int64, select_known
 from fastkv.api.redis.diagnostics.monitor import PERMISSION
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import OK, CommandError, Reply, VerbatimString, printable
@@ -74,7 +74,9 @@ async def history(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def reset_events(session: Session, arguments: Sequence[bytes]) -> Reply:
     """LATENCY RESET [event …]."""
     events = _events(session)
-    return sum(events.pop(name, None) is not None for name in [*map(printable, arguments)] or [*events])
+    names = {name.encode() for name in events}
+    chosen = await select_known(arguments, names) if arguments else names
+    return sum(events.pop(name.decode(), None) is not None for name in chosen)
 
 
 async def graph(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -96,9 +98,11 @@ async def doctor(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def histogram(session: Session, arguments: Sequence[bytes]) -> Reply:
     """LATENCY HISTOGRAM [command …]: count the calls that have taken up to each number of microseconds."""
-    wanted, found = {printable(each.lower()) for each in arguments}, {}
-    for name, times in session.clients.stats.recent_latencies().items():
-        if name in wanted or not arguments:
+    latencies = session.clients.stats.recent_latencies()
+    wanted = await select_known(arguments, {name.encode() for name in latencies})
+    found = {}
+    for name, times in latencies.items():
+        if name.encode() in wanted or not arguments:
             bounds = [round(1e6 * seconds) for seconds in (*times.bounds, times.total)]     # no call exceeds the sum
             rows = zip(bounds, times.counts, accumulate(times.counts), strict=True)
             buckets = {bound: total for bound, count, total in rows if count}

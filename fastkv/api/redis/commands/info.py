@@ -6,15 +6,20 @@ import os
 import resource
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Protocol
 
+from fastkv._core.redis.client_state import ClientState
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
+from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.commands.replication import replication_info, sentinel_info
+from fastkv.api.redis.commands.arguments import select_known
+from fastkv.api.redis.commands.replication import master_info, replication_info, sentinel_info
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import Reply, VerbatimString
-from fastkv.api.redis.session import Session
+from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.service.maintenance import describe_quotas
+from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import REDIS_ROWS
 from fastkv.version import __version__
 
@@ -30,58 +35,67 @@ REJECTIONS = frozenset({"OVERLOADED", "PERMISSION_DENIED", "UNAUTHENTICATED", "N
 """The codes of commands that were refused, and have not failed by themselves."""
 
 
-def _server(session: Session) -> Fields:
-    uptime_s = int(time.monotonic() - session.clients.started_at)
-    system, slots = os.uname(), session.service.shards.local.slots
+class Viewer(Protocol):
+    """A session, or a script."""
+
+    clients: ClientRegistry
+    service: NodeService
+    info: ClientInfo
+    state: ClientState
+
+
+def _server(viewer: Viewer) -> Fields:
+    uptime_s = int(time.monotonic() - viewer.clients.started_at)
+    system, slots = os.uname(), viewer.service.shards.local.slots
     return {
-        "redis_version": session.service.config.server.redis_version,
-        "redis_mode": session.info.server_mode,
+        "redis_version": viewer.service.config.server.redis_version,
+        "redis_mode": viewer.info.server_mode,
         "fastkv_version": __version__,
-        "fastkv_node": session.service.config.node_id,
-        "fastkv_cluster": session.service.config.cluster.name,
+        "fastkv_node": viewer.service.config.node_id,
+        "fastkv_cluster": viewer.service.config.cluster.name,
         "fastkv_partial": int(slots is not None and slots.is_partial),
         "os": f"{system.sysname} {system.release} {system.machine}",
         "arch_bits": 64,
         "process_id": os.getpid(),
-        "run_id": session.clients.run_id,
-        "tcp_port": session.info.local_port,
+        "run_id": viewer.clients.run_id,
+        "tcp_port": viewer.info.local_port,
         "server_time_usec": time.time_ns() // 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // 86400,
     }
 
 
-def _clients(session: Session) -> Fields:
-    sessions = session.clients.sessions.values()
+def _clients(viewer: Viewer) -> Fields:
+    sessions = viewer.clients.sessions.values()
     watched = [len(each.watched.revisions) for each in sessions if each.watched.revisions]
     return {
         "connected_clients": len(sessions),
-        "maxclients": session.service.config.limits.connections,
+        "maxclients": viewer.service.config.limits.connections,
         "blocked_clients": sum(each.is_waiting for each in sessions),
         "pubsub_clients": sum(1 for each in sessions if each.subscriber.count),
         "watching_clients": len(watched),
         "total_watched_keys": sum(watched),
-        "tracking_clients": len(session.clients.invalidations.trackers),
-        "paused_actions": session.clients.pause.mode.name.lower(),
-        "paused_timeout_milliseconds": session.clients.pause.left_ms,
+        "tracking_clients": len(viewer.clients.invalidations.trackers),
+        "paused_actions": viewer.clients.pause.mode.name.lower(),
+        "paused_timeout_milliseconds": viewer.clients.pause.left_ms,
     }
 
 
-def memory_settings(session: Session) -> tuple[int, str]:
+def memory_settings(viewer: Viewer) -> tuple[int, str]:
     """Return `maxmemory` and its policy: those of the selected database, with the cluster's quota if it has none."""
-    quotas, unset = session.service.status().quotas, (0, POLICY_NAMES[0])
-    nbytes, policy = quotas.get(session.state.db, unset)
+    quotas, unset = viewer.service.status().quotas, (0, POLICY_NAMES[0])
+    nbytes, policy = quotas.get(viewer.state.db, unset)
     return nbytes or quotas.get(CLUSTER, unset)[0], policy
 
 
-def _memory(session: Session) -> Fields:
+def _memory(viewer: Viewer) -> Fields:
     """Report the memory of the whole process. With a quota, `used_memory` is what counts towards it, as in Redis."""
-    node, (limit, policy) = session.service.status(), memory_settings(session)
+    node, (limit, policy) = viewer.service.status(), memory_settings(viewer)
     live = sum(node.live_bytes.values())
     with open("/proc/self/statm", "rb") as file:
         used = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     peak = max(used, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
-    db = session.state.db
+    db = viewer.state.db
     counted = node.live_bytes.get(db, 0) if node.quotas.get(db, (0, ""))[0] else live if limit else used
     return {
         "used_memory": counted,
@@ -96,8 +110,8 @@ def _memory(session: Session) -> Fields:
         "maxmemory_human": _human(limit) if limit else "0B",
         "maxmemory_policy": policy,
         "mem_fragmentation_ratio": f"{used / max(counted, 1):.2f}",     # by Redis' definition
-        "used_memory_scripts_eval": session.service.commands.scripts.nbytes,
-        "number_of_cached_scripts": len(session.service.commands.scripts),
+        "used_memory_scripts_eval": viewer.service.commands.scripts.nbytes,
+        "number_of_cached_scripts": len(viewer.service.commands.scripts),
     }
 
 
@@ -108,9 +122,9 @@ def _human(nbytes: int) -> str:
     return f"{size:.2f}{units[0]}"
 
 
-def _persistence(session: Session) -> Fields:
+def _persistence(viewer: Viewer) -> Fields:
     """Report AOF as on: a write is on a majority of disks before its reply. Clients wait while `loading` is 1."""
-    node = session.service.status()
+    node = viewer.service.status()
     return {
         "loading": int(not node.leader or bool(node.alarm or node.refusal)),       # a full disk still serves reads
         "async_loading": 0,
@@ -125,9 +139,9 @@ def _persistence(session: Session) -> Fields:
     }
 
 
-def counters(session: Session) -> dict[tuple[str, str], int]:
+def counters(viewer: Viewer) -> dict[tuple[str, str], int]:
     """Return what CONFIG RESETSTAT resets, counted since the node started, by field and by the part of its value."""
-    node, clients, activity = session.service.status(), session.clients, session.service.commands.activity
+    node, clients, activity = viewer.service.status(), viewer.clients, viewer.service.commands.activity
     latencies, outcomes = clients.stats.latencies(), clients.stats.outcomes()
     plain = {
         "total_connections_received": clients.total_connections,
@@ -137,7 +151,7 @@ def counters(session: Session) -> dict[tuple[str, str], int]:
         "rejected_connections": clients.rejected_connections,
         "expired_keys": node.keys_expired,
         "evicted_keys": sum(node.keys_evicted.values()),
-        "evicted_scripts": session.service.commands.scripts.evicted,
+        "evicted_scripts": viewer.service.commands.scripts.evicted,
         "keyspace_hits": activity.hits,
         "keyspace_misses": activity.misses,
         "total_error_replies": sum(activity.errors.values()),
@@ -161,28 +175,28 @@ def counters(session: Session) -> dict[tuple[str, str], int]:
     return found
 
 
-def _since_reset(session: Session) -> Counter[tuple[str, str]]:
-    found = Counter(counters(session))
-    found.subtract(session.clients.stats_at_reset)
+def _since_reset(viewer: Viewer) -> Counter[tuple[str, str]]:
+    found = Counter(counters(viewer))
+    found.subtract(viewer.clients.stats_at_reset)
     return found
 
 
-def _stats(session: Session) -> Fields:
-    clients = session.clients
+def _stats(viewer: Viewer) -> Fields:
+    clients = viewer.clients
     return {
-        **{name: count for (name, part), count in _since_reset(session).items() if not part},
+        **{name: count for (name, part), count in _since_reset(viewer).items() if not part},
         "instantaneous_ops_per_sec": clients.stats.rate(),
-        "pubsub_channels": len(clients.channels.names(CHANNEL)),
-        "pubsub_patterns": len(clients.channels.names(PATTERN)),
-        "pubsubshard_channels": len(clients.channels.names(SHARD_CHANNEL)),
+        "pubsub_channels": clients.channels.name_count(CHANNEL),
+        "pubsub_patterns": clients.channels.name_count(PATTERN),
+        "pubsubshard_channels": clients.channels.name_count(SHARD_CHANNEL),
         "tracking_total_keys": len(clients.invalidations.readers),
         "tracking_total_items": clients.invalidations.reader_count,
-        "tracking_total_prefixes": len(clients.invalidations.prefixes),
+        "tracking_total_prefixes": clients.invalidations.prefix_count,
     }
 
 
-def _command_stats(session: Session) -> Fields:
-    counts = _since_reset(session)
+def _command_stats(viewer: Viewer) -> Fields:
+    counts = _since_reset(viewer)
     return {
         name: f"calls={calls},usec={counts[name, 'usec']},usec_per_call={counts[name, 'usec'] / calls:.2f},"
         f"rejected_calls={counts[name, 'rejected']},failed_calls={counts[name, 'failed']}"
@@ -191,18 +205,18 @@ def _command_stats(session: Session) -> Fields:
     }
 
 
-def _latency_stats(session: Session) -> Fields:
+def _latency_stats(viewer: Viewer) -> Fields:
     return {
         f"latency_percentiles_usec_{name}": ",".join(f"p{p}={1e6 * times.percentile(p):.3f}" for p in PERCENTILES)
-        for name, times in session.clients.stats.recent_latencies().items()
+        for name, times in viewer.clients.stats.recent_latencies().items()
     }
 
 
-def _error_stats(session: Session) -> Fields:
-    return {name: f"count={n}" for (name, part), n in _since_reset(session).items() if part == "count" and n}
+def _error_stats(viewer: Viewer) -> Fields:
+    return {name: f"count={n}" for (name, part), n in _since_reset(viewer).items() if part == "count" and n}
 
 
-def _cpu(session: Session) -> Fields:
+def _cpu(viewer: Viewer) -> Fields:
     scopes = {"": resource.RUSAGE_SELF, "_children": resource.RUSAGE_CHILDREN, "_main_thread": resource.RUSAGE_THREAD}
     fields: dict[str, str] = {}
     for suffix, scope in scopes.items():
@@ -211,13 +225,13 @@ def _cpu(session: Session) -> Fields:
     return fields
 
 
-def _cluster(session: Session) -> Fields:
-    return {"cluster_enabled": int(session.info.on_cluster_port)}
+def _cluster(viewer: Viewer) -> Fields:
+    return {"cluster_enabled": int(viewer.info.on_cluster_port)}
 
 
-def _space(session: Session) -> Fields:
+def _space(viewer: Viewer) -> Fields:
     """Report what Redis has no field for. Clients parse the lines of Keyspace strictly, so these are separate."""
-    node = session.service.status()
+    node = viewer.service.status()
     described = describe_quotas(node)
     scopes = {"cluster": described["cluster"], **{f"db{db}": one for db, one in described["databases"].items()}}
     fields: dict[str, object] = {"disk_full": int(bool(node.disk_problem)), "garbage_bytes": node.garbage_bytes}
@@ -227,8 +241,8 @@ def _space(session: Session) -> Fields:
     return fields
 
 
-def _keyspace(session: Session) -> Fields:
-    node = session.service.status()
+def _keyspace(viewer: Viewer) -> Fields:
+    node = viewer.service.status()
     return {
         f"db{db}": f"keys={keys},expires={node.keys_expiring_by_db.get(db, 0)},avg_ttl=0"
         for db, keys in sorted(node.databases.items())
@@ -236,36 +250,50 @@ def _keyspace(session: Session) -> Fields:
     }
 
 
-SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
+SECTIONS: Mapping[str, Callable[[Viewer], Fields]] = {
     "Server": _server,
     "Clients": _clients,
     "Memory": _memory,
     "Persistence": _persistence,
     "Stats": _stats,
-    "Replication": replication_info,
+    "Replication": lambda viewer: master_info(viewer.service.applied_index),
     "CPU": _cpu,
-    "Modules": lambda session: {},
+    "Modules": lambda viewer: {},
     "Commandstats": _command_stats,
     "Errorstats": _error_stats,
     "Latencystats": _latency_stats,
     "Cluster": _cluster,
     "Space": _space,
     "Keyspace": _keyspace,
-    "Sentinel": sentinel_info,
 }
+"""As a script sees them. A connection has its own Replication, and may have Sentinel."""
+ARGUMENTS = frozenset({b"default", b"sentinel", *EVERYTHING, *(name.lower().encode() for name in SECTIONS)})
 
 
 async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """INFO [section …]."""
-    requested = {argument.lower() for argument in arguments} or {b"default"}
-    if b"default" in requested:
-        requested |= {name.lower().encode() for name in SECTIONS.keys() - NOT_BY_DEFAULT}
-    shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
-    if "Sentinel" in shown and not session.info.on_sentinel_port:
-        shown.remove("Sentinel")
-    if not (REPLICATED.isdisjoint(shown) or session.info.on_sentinel_port):
+    requested = await select_known(arguments, ARGUMENTS) if arguments else [b"default"]
+    # Nchan asks for all sections, and spins for ever if it finds `role:master` inside a line.
+    shows_write_role = b"all" not in requested
+    sections = {**SECTIONS, "Replication": lambda _: replication_info(session, shows_write_role=shows_write_role)}
+    if session.info.on_sentinel_port:
+        sections["Sentinel"] = lambda _: sentinel_info(session)
+    elif any(_is_selected(name, requested) for name in REPLICATED):
         await session.service.catch_up.wait()
-    return VerbatimString("\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode())
+    return report(session, requested, sections)
+
+
+def report(
+    viewer: Viewer, requested: Collection[bytes], sections: Mapping[str, Callable[[Viewer], Fields]] = SECTIONS
+) -> Reply:
+    """Return the sections that these arguments of INFO select. They must be in lower case."""
+    shown = [_section(name, describe(viewer)) for name, describe in sections.items() if _is_selected(name, requested)]
+    return VerbatimString("\r\n".join(shown).encode())
+
+
+def _is_selected(name: str, requested: Collection[bytes]) -> bool:
+    is_default = b"default" in requested and name not in NOT_BY_DEFAULT
+    return is_default or name.lower().encode() in requested or not EVERYTHING.isdisjoint(requested)
 
 
 def _section(name: str, fields: Fields) -> str:

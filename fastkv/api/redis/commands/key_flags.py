@@ -46,7 +46,7 @@ def declared_flags(command: Command) -> tuple[str, ...]:
 
 def key_flags(command: Command, arguments: Sequence[bytes]) -> tuple[str, ...]:
     """Return the flags for a command with these arguments, in the form of FLAGS."""
-    words = [each.lower() for each in arguments]
+    words = [each.lower() for each in arguments] if command.name in ("set", "bitfield") else arguments
     if command.name == "set":
         return (OVERWRITES if {b"get", b"ifeq", b"ifne", b"ifdeq", b"ifdne"}.isdisjoint(words[3:]) else MODIFIES,)
     if command.name == "bitfield":

@@ -26,7 +26,6 @@ from fastkv._core.redis.declared_slot import declared_slot
 from fastkv._core.redis.errors import CROSS_SLOT, DISCARDED
 from fastkv._core.redis.key_specs import NO_KEYS
 from fastkv._core.redis.requests import decode_list
-from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import Command, find, with_session
 from fastkv.api.redis.commands import tracking
 from fastkv.api.redis.commands.cluster import is_primary, redirect_watch
@@ -94,7 +93,7 @@ def queue(session: Session, command: Command, arguments: list[bytes], slot: int)
     return QUEUED
 
 
-def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: CommandError) -> CommandError:
+async def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: CommandError) -> CommandError:
     """Record that a command was refused before it could run, so that EXEC does nothing. Return the error to send."""
     name = arguments[0].lower()
     if name == b"exec":
@@ -104,7 +103,8 @@ def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: 
         session.queue.open(has_failed=True)
         return without_retry(error)       # a client would retry on a new connection, outside the transaction
     if name == b"watch":
-        session.watched.add(session.state.db, arguments[1:])
+        with suppress(CommandError):        # then the watched keys are incomplete
+            await session.watched.add(session.state.db, arguments[1:], session.service.request_limits)
         session.watched.is_incomplete |= session.state.db_unknown or error.code == "FRAME_TOO_LARGE"
     return error
 
@@ -141,13 +141,9 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.watched.is_incomplete |= session.state.db_unknown
     db = session.require_db()
     await redirect_watch(session, arguments[0])
-    if not session.watched.add(db, arguments):
-        raise CommandError(
-            f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
-            f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
-        )
+    await session.watched.add(db, arguments, session.service.request_limits)
     reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db)))
-    session.watched.confirm(db, arguments, int(reply[1:]))
+    await session.watched.confirm(db, arguments, int(reply[1:]))
     return OK
 
 
@@ -230,7 +226,7 @@ async def _run_in_engine(session: Session, steps: Sequence[Step], watched: Watch
     if not watched and all(step.on_session for step in steps):
         return []
     commands = [step.arguments for step in steps if step.in_engine]
-    watches = [(db, key, revision) for (db, key), revision in watched.revisions.items() if revision is not None]
+    watches = await watched.as_watches()
     request = CommandRequest(commands, session.state.db, session.state.protocol, watches, tracking=session.tracking)
     reply = await (session.write(request) if writes else session.read(request))
     if reply.status != Status.OK:
@@ -276,7 +272,7 @@ def build_commands(table: Mapping[bytes, Command]) -> list[Command]:
         Command("multi", 1, on_session=begin, queueable=False),
         Command("exec", 1, on_session=run, queueable=False),
         Command("discard", 1, on_session=discard, queueable=False),
-        with_session("watch", watch)._replace(queueable=False, max_arguments=limits.MAX_WATCHED_KEYS),
+        with_session("watch", watch)._replace(queueable=False),
         Command("unwatch", 1, on_session=unwatch),
     )
     return [command._replace(topic="transactions") for command in commands]

@@ -59,9 +59,18 @@ async def role(session: Session, arguments: Sequence[bytes]) -> Reply:
     return [b"slave", master.host.encode(), master.port, state, offset]
 
 
-def replication_info(session: Session) -> dict[str, object]:
+def replication_info(session: Session, *, shows_write_role: bool) -> dict[str, object]:
     """Return INFO's section Replication."""
-    offset, master, replicas = _describe(session)
+    return _fields(_describe(session), shows_write_role=shows_write_role and not session.info.on_cluster_port)
+
+
+def master_info(offset: int) -> dict[str, object]:
+    """Return that section for a script, which may write whichever node its client uses."""
+    return _fields(Replication(offset), shows_write_role=False)
+
+
+def _fields(replication: Replication, *, shows_write_role: bool) -> dict[str, object]:
+    offset, master, replicas = replication
     fields: dict[str, object] = {"role": "master" if master is None else "slave"}
     if master is not None:
         is_up = master != UNKNOWN_MASTER
@@ -76,7 +85,7 @@ def replication_info(session: Session) -> dict[str, object]:
             "slave_read_only": 0,
             "replica_announced": 1,
         }
-        if is_up and not session.info.on_cluster_port:
+        if is_up and shows_write_role:
             fields["write_role"] = "master"     # GLIDE and load balancers search the reply for `role:master`
     fields["connected_slaves"] = len(replicas)
     for number, ((host, port), at) in enumerate(replicas):

@@ -9,36 +9,46 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv._core.redis.errors import Abort, ReplyError
+from fastkv._core.codes import Status
+from fastkv._core.redis.commands.scripting import LOAD_SCRIPT
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.commands.arguments import is_flush_mode
+from fastkv.api.redis.commands.arguments import encode_array, is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
-from fastkv.api.redis.script_sharing import CHANNEL, FLUSH_CHANNEL
+from fastkv.api.redis.script_flushes import FLUSH_REQUEST_MIN_VERSION
+from fastkv.api.redis.script_sharing import CHANNEL, FLUSH_CHANNEL, MAX_FETCHES
+from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
+from fastkv.service.command_request import CommandRequest
+from fastkv.service.slices import in_chunks
 from fastkv.wire.peer_requests import DeliverMessages
 
 
 async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SCRIPT LOAD script: cache a script on all nodes and return its SHA-1."""
-    try:
-        name = session.service.commands.scripts.load(arguments[0])
-    except (ReplyError, Abort) as error:
-        raise CommandError(error.text.decode(errors="surrogateescape")) from None
+    request = CommandRequest([[LOAD_SCRIPT, arguments[0]]])
+    reply = to_reply(await session.read(request, stale=True))       # the engine can pause a long compilation
     session.service.publish(CHANNEL, arguments[0])
-    return name
+    return reply
 
 
 async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SCRIPT EXISTS sha1 …: return 1 for each script that is cached, otherwise 0."""
-    await session.clients.scripts.fetch(arguments)
-    scripts = session.service.commands.scripts
-    return [int(scripts.source(name) is not None) for name in arguments]
+    found: list[int] = []
+    async for names in in_chunks(arguments, MAX_FETCHES):
+        await session.clients.scripts.fetch(names)
+        found += (int(session.service.commands.scripts.source(name) is not None) for name in names)
+    return await encode_array(session, found)
 
 
 async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SCRIPT FLUSH [ASYNC|SYNC]: evict the scripts of all users, on all reachable nodes."""
+    """SCRIPT FLUSH [ASYNC|SYNC]: evict the scripts of all users, on all nodes."""
     if not is_flush_mode(arguments):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+    await session.confirm_state()       # a node that has no link to the others could not tell them
+    if session.service.protocol_version >= FLUSH_REQUEST_MIN_VERSION:
+        async with session.timeout(Status.OUTCOME_UNKNOWN):
+            await session.clients.scripts.flushes.flush()
+        return OK
     session.service.commands.scripts.flush()
     session.clients.share(FLUSH_CHANNEL, b"")
     await session.service.peers.ask_all(DeliverMessages())      # or a node could fetch a script back from a slower one

@@ -25,6 +25,7 @@ from fastkv.api.redis.rdb_file import has_field_ttls, has_unportable_stream, wri
 from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 from fastkv.rdb.target import VALKEY, normalize_target, parse_target
+from fastkv.service.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
 
 log = logging.getLogger(__name__)
@@ -51,6 +52,7 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
     if len(arguments) % 2:
         raise CommandError("ERR syntax error")
     for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
+        await pause()
         if option == b"rdb-only":
             session.info.sync_options[option] = "1" if value == b"1" else ""
         elif option == b"capa":

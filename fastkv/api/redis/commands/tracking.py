@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import pairwise
 
-from fastkv._core.codes import MAX_KEY_BYTES
+from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, ReplySet, printable
 from fastkv.api.redis.session import Session
+from fastkv.service.slices import SMALL_STEPS, pause
 
-MAX_PREFIXES = 256
+PREFIXES_SHARE = 32
+"""A client's prefixes may take this fraction of a request's memory. They are sorted without a pause."""
 SWITCH = (
     "ERR You can't switch {} before disabling tracking for this client, and then re-enabling it with a different mode."
 )
@@ -41,7 +44,7 @@ def changing(session: Session) -> Iterator[None]:
 
 async def tracking(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]."""
-    flags, prefixes, redirect = _parse_options(session, arguments[1:])
+    flags, prefixes, redirect = await _parse_options(session, arguments[1:])
     tracker = session.clients.invalidations.tracker_of(session)
     if arguments[0].lower() == b"off":
         tracker.mode, tracker.prefixes, tracker.makes_exception = TrackingMode.OFF, (), False
@@ -52,17 +55,20 @@ async def tracking(session: Session, arguments: Sequence[bytes]) -> Reply:
     if prefixes and b"bcast" not in flags:
         raise CommandError("ERR PREFIX option requires BCAST mode to be enabled")
     mode = _choose_mode(flags, session.tracker)
-    _check_prefixes(prefixes, tracker.prefixes)
+    _check_size(session, [*tracker.prefixes, *prefixes])
+    _check_overlap(prefixes, tracker.prefixes)
     if mode is TrackingMode.BROADCAST:
-        tracker.prefixes = tuple(sorted({*tracker.prefixes, *(prefixes or [b""])}))
+        tracker.prefixes = tuple(sorted(dict.fromkeys([*tracker.prefixes, *(prefixes or [b""])])))
     tracker.mode, tracker.redirect, tracker.no_loop = mode, redirect, b"noloop" in flags
     session.clients.invalidations.update(tracker)
     return OK
 
 
-def _parse_options(session: Session, options: Sequence[bytes]) -> tuple[set[bytes], list[bytes], Session | None]:
+async def _parse_options(session: Session, options: Sequence[bytes]) -> tuple[set[bytes], list[bytes], Session | None]:
     flags, prefixes, redirect, rest = set(), [], None, iter(options)
-    for option in map(bytes.lower, rest):
+    for number, option in enumerate(map(bytes.lower, rest)):
+        if number > SMALL_STEPS:
+            await pause()
         if option in (b"bcast", b"optin", b"optout", b"noloop"):
             flags.add(option)
         elif option not in (b"prefix", b"redirect") or (value := next(rest, None)) is None:
@@ -91,14 +97,27 @@ def _choose_mode(flags: set[bytes], current: Tracker | None) -> TrackingMode:
     return TrackingMode(min(modes, default=b""))
 
 
-def _check_prefixes(new: Sequence[bytes], old: Sequence[bytes]) -> None:
-    if len(new) + len(old) > MAX_PREFIXES or any(len(prefix) > MAX_KEY_BYTES for prefix in new):
-        raise CommandError(f"ERR a client can track at most {MAX_PREFIXES} prefixes of up to {MAX_KEY_BYTES} bytes")
-    for at, prefix in enumerate(new):
-        for what, others in (("an existing", old), ("another provided", new[at + 1 :])):
-            for other in others:
-                if prefix.startswith(other) or other.startswith(prefix):
-                    raise CommandError(OVERLAP.format(printable(prefix), what, printable(other)))
+def _check_size(session: Session, prefixes: Sequence[bytes]) -> None:
+    nbytes = strings_bytes(prefixes)
+    limit_bytes = session.service.request_limits.memory_bytes // PREFIXES_SHARE
+    if nbytes > limit_bytes:
+        raise CommandError(
+            f"ERR the prefixes of this connection would need {nbytes:,} bytes of memory, and the limit is "
+            f"{limit_bytes:,} (1/{PREFIXES_SHARE} of limits.request_memory_bytes); track fewer, shorter prefixes"
+        )
+
+
+def _check_overlap(new: Sequence[bytes], old: Sequence[bytes]) -> None:
+    """Raise CommandError if a new prefix starts another, or with another. In sorted order, such a pair is adjacent."""
+    for first, second in pairwise(sorted([*old, *new])) if new else ():
+        if second.startswith(first):
+            if first in old and second not in new:      # BCAST without a prefix has added the empty one
+                second = new[0]
+            if first in old or second in old:
+                prefix, other = (second, first) if first in old else (first, second)
+                raise CommandError(OVERLAP.format(printable(prefix), "an existing", printable(other)))
+            prefix, other = sorted((first, second), key=new.index)
+            raise CommandError(OVERLAP.format(printable(prefix), "another provided", printable(other)))
 
 
 async def caching(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable
+from itertools import chain
 
 from fastkv._core.redis.footprint import DbKey, Footprint
 from fastkv.api.redis.messaging.tracker import Client, Tracker, TrackingMode
@@ -39,6 +40,7 @@ class Invalidations:
         self._broadcasts: set[Tracker] = set()
         self._notified: set[Tracker] = set()
         self._prefixes: tuple[bytes, ...] | None = ()
+        self._prefix_count = 0
         self.readers: Table = OrderedDict()
         self._outdated: deque[Table] = deque()
         """The tables from before a reset, until their keys are evicted."""
@@ -88,10 +90,21 @@ class Invalidations:
 
     @property
     def prefixes(self) -> tuple[bytes, ...]:
-        """The prefixes of all clients. They are collected on demand, because thousands may disconnect together."""
+        """The sorted prefixes that cover those of all clients, thousands of which may disconnect between two calls."""
         if self._prefixes is None:
-            self._prefixes = tuple({prefix for each in self._broadcasts for prefix in each.prefixes})
+            distinct = dict.fromkeys(chain.from_iterable(each.prefixes for each in self._broadcasts))
+            outermost: list[bytes] = []
+            for prefix in sorted(distinct):
+                if not outermost or not prefix.startswith(outermost[-1]):
+                    outermost.append(prefix)
+            self._prefixes = tuple(outermost)
+            self._prefix_count = len(distinct)
         return self._prefixes
+
+    @property
+    def prefix_count(self) -> int:
+        """The number of distinct prefixes of all clients."""
+        return self._prefix_count if self.prefixes else 0
 
     # -- the feed ----------------------------------------------------------------------------------------------------
 
@@ -107,7 +120,7 @@ class Invalidations:
         if (tracker := self._by_id.get(client_id)) is None:
             return
         if tracker.prefixes and not tracker.is_changing:
-            keys, outdated = (), [(db, key) for db, key in outdated if key.startswith(tracker.prefixes)]
+            keys, outdated = (), [(db, key) for db, key in outdated if tracker.prefix_of(key) is not None]
         max_keys = self._max_keys
         for db, key in keys:
             readers = self.readers.setdefault(key, {})
@@ -139,7 +152,7 @@ class Invalidations:
                     del self.readers[key]
                     self._nbytes -= KEY_BYTES + len(key)
             for tracker in self._broadcasts:
-                if tracker is not skipped and key.startswith(tracker.prefixes):
+                if tracker is not skipped and tracker.prefix_of(key) is not None:
                     self._notify(tracker, db, key)
 
     def reset(self) -> None:

@@ -24,16 +24,17 @@ from fastkv._core.redis.glob import literal_prefix
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.limits import MAX_SUBSCRIPTIONS, ReplyBudget
+from fastkv.api.redis.limits import ReplyBudget, check_held
 from fastkv.api.redis.messaging import tracker
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
+from fastkv.api.redis.messaging.subscriber import subscription_bytes
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.slots import check_slot, wait_for_subscribers
-from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.service.slices import SMALL_STEPS, in_chunks, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
 BACKPRESSURE_POLL_S = 0.005
@@ -162,16 +163,28 @@ def _is_for_events(session: Session, name: bytes, kind: SubscriptionKind) -> boo
     return (kind != SHARD_CHANNEL and name in EVENT_NAMES) or session.subscriber.selects_all_events(name, kind)
 
 
+async def _new_names(session: Session, names: Sequence[bytes], kind: SubscriptionKind) -> dict[bytes, None]:
+    """Return the names that need `_prepare`. Raise CommandError if the subscriptions would exceed their limit."""
+    new: dict[bytes, None] = {}
+    subscribed = session.subscriber.names[kind]
+    nbytes = session.subscriber.subscribed_bytes
+    async for chunk in in_chunks(names):
+        added = [name for name in dict.fromkeys(chunk) if name not in new and name not in subscribed]
+        nbytes += sum(subscription_bytes(name, kind) for name in added)
+        check_held(session.service.request_limits, nbytes, "subscriptions", "unsubscribe first")
+        # Sentinel's events need no permission, and matter most while there is no leader.
+        new |= {name: None for name in added if not _is_for_events(session, name, kind)}
+    return new
+
+
 async def _subscribe(session: Session, names: Sequence[bytes], kind: SubscriptionKind) -> Reply:
     subscribed = session.subscriber.names[kind]
-    new = [name for name in dict.fromkeys(names) if name not in subscribed]
-    session.subscriber.check_limit(new, by_pattern=kind == PATTERN)
-    # Sentinel's events need no permission, and matter most while there is no leader.
-    if new := [name for name in new if not _is_for_events(session, name, kind)]:
+    if new := await _new_names(session, names, kind):
         await session.clients.script_messages.skip_old()
     prepared = await _prepare(session, new, kind)
     if kind == SHARD_CHANNEL:
-        check_slot(session, names)
+        async for chunk in in_chunks(names):
+            check_slot(session, [names[0], *chunk])
 
     def subscribe_each() -> Iterator[Reply]:
         for name in names:
@@ -302,18 +315,18 @@ async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True, max_arguments=MAX_SUBSCRIPTIONS),
+    Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True),
     with_session("publish", publish),
     Command("pubsub", -2, group=True),
     Command("pubsub|channels", -2, on_session=channels),
     Command("pubsub|numpat", 2, on_session=patterns),
-    Command("pubsub|numsub", -2, on_session=numsub, max_arguments=None),
+    Command("pubsub|numsub", -2, on_session=numsub),
     Command("pubsub|shardchannels", -2, on_session=shard_channels),
-    Command("pubsub|shardnumsub", -2, on_session=shard_numsub, max_arguments=None),
-    Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True, max_arguments=None),
+    Command("pubsub|shardnumsub", -2, on_session=shard_numsub),
+    Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True),
     with_session("spublish", spublish),
-    Command("ssubscribe", -2, on_session=ssubscribe, while_subscribed=True, max_arguments=MAX_SUBSCRIPTIONS),
-    Command("subscribe", -2, on_session=subscribe, while_subscribed=True, max_arguments=MAX_SUBSCRIPTIONS),
-    Command("sunsubscribe", -1, on_session=sunsubscribe, while_subscribed=True, max_arguments=None),
-    Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True, max_arguments=None),
+    Command("ssubscribe", -2, on_session=ssubscribe, while_subscribed=True),
+    Command("subscribe", -2, on_session=subscribe, while_subscribed=True),
+    Command("sunsubscribe", -1, on_session=sunsubscribe, while_subscribed=True),
+    Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True),
 )

@@ -19,6 +19,7 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.glob import match_within
 from fastkv._core.redis.redis_connection import RedisConnection, fan_out
 from fastkv.api.redis.globs import steps_for_each
+from fastkv.api.redis.messaging.pattern_index import PatternIndex
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.slices import SMALL_STEPS, run_in_slices
 from fastkv.wire.peer_requests import SubscriptionKind
@@ -58,6 +59,7 @@ class PubSubRegistry:
         """Called when the number of subscribers of a channel or a pattern has changed."""
         self._by_kind: dict[SubscriptionKind, dict[bytes, Subscribers]] = {kind: {} for kind in SubscriptionKind}
         self._by_channel, self._by_pattern = self._by_kind[CHANNEL], self._by_kind[PATTERN]
+        self._index = PatternIndex()
         self._waiting: OrderedDict[Subscriber, list[bytes]] = OrderedDict()
         """Messages to channels with so many subscribers that sending takes several event-loop iterations."""
         self._scheduled = False
@@ -86,6 +88,8 @@ class PubSubRegistry:
     def subscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Add a subscription to a channel or a pattern."""
         self._by_kind[kind].setdefault(name, {})[subscriber] = subscriber.connection
+        if kind == PATTERN:
+            self._index.add(name)
         self.on_change(name, kind)
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
@@ -97,6 +101,8 @@ class PubSubRegistry:
         del by_name[name][subscriber]
         if not by_name[name]:
             del by_name[name]
+            if kind == PATTERN:
+                self._index.remove(name)
         self.on_change(name, kind)
 
     def deliver_local(self, channel: bytes, message: bytes, sharded: bool = False) -> int:
@@ -107,8 +113,10 @@ class PubSubRegistry:
         count = self._deliver(self._by_channel.get(channel, {}), channel, (b"message", channel, message))
         if not self._by_pattern:
             return count
-        steps = steps_for_each(len(self._by_pattern))
-        for pattern, subscribers in list(self._by_pattern.items()):
+        patterns = self._index.candidates(channel)
+        steps = steps_for_each(len(patterns))
+        for pattern in patterns:
+            subscribers = self._by_pattern.get(pattern, {})
             if is_match := match_within(pattern, channel, steps):
                 count += self._deliver(subscribers, channel, (b"pmessage", pattern, channel, message))
             elif is_match is None:
@@ -161,8 +169,9 @@ class PubSubRegistry:
         """Return the number of subscriptions on this node that would receive a message."""
         if sharded:
             return sum(_may_receive(each, channel) for each in self._by_kind[SHARD_CHANNEL].get(channel, {}))
-        steps = steps_for_each(len(self._by_pattern))
-        matching = (each for pattern, each in self._by_pattern.items() if match_within(pattern, channel, steps))
+        patterns = self._index.candidates(channel)
+        steps = steps_for_each(len(patterns))
+        matching = (self._by_pattern[pattern] for pattern in patterns if match_within(pattern, channel, steps))
         groups = (self._by_channel.get(channel, {}), *matching)
         return sum(_may_receive(subscriber, channel) for group in groups for subscriber in group)
 
@@ -173,6 +182,10 @@ class PubSubRegistry:
     def count(self, name: bytes, kind: SubscriptionKind) -> int:
         """Return the number of subscribers of exactly this channel or pattern."""
         return len(self._by_kind[kind].get(name, {}))
+
+    def name_count(self, kind: SubscriptionKind) -> int:
+        """Return the number of channels or patterns of one kind that have a subscriber."""
+        return len(self._by_kind[kind])
 
     def names(self, kind: SubscriptionKind) -> list[bytes]:
         """Return the channels or patterns of one kind that have a subscriber."""

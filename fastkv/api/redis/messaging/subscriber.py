@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.redis.client_info import ClientInfo
-from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES
 from fastkv.api.redis.messaging.pubsub_registry import PATTERN, PubSubRegistry
-from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
+from fastkv.api.redis.replies import NO_REPLY, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.wire.peer_requests import SubscriptionKind
 
 log = logging.getLogger(__name__)
@@ -19,8 +19,13 @@ log = logging.getLogger(__name__)
 Cleanup = Callable[[], None] | None
 SUBSCRIPTION_COMMANDS = frozenset(b"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe".split())
 MAX_UNCONFIRMED_BYTES = 256 << 10
-SUBSCRIPTION_MEMORY_BYTES = 384
+SUBSCRIPTION_BYTES = 448
 """The memory for each, besides its name."""
+
+
+def subscription_bytes(name: bytes, kind: SubscriptionKind) -> int:
+    """Return the memory of a subscription on its client's node."""
+    return len(name) + SUBSCRIPTION_BYTES + (ENTRY_BYTES if kind == PATTERN else 0)
 
 
 class Subscriber:
@@ -30,8 +35,8 @@ class Subscriber:
         self._id, self.connection, self._registry, self._info = client_id, connection, registry, info
         self.names: dict[SubscriptionKind, dict[bytes, Cleanup]] = {kind: {} for kind in SubscriptionKind}
         """The subscriptions, each with its cleanup function; see `keyspace_notifications`."""
-        self._subscribed_bytes = {False: 0, True: 0}
-        """The bytes that all channels (False) and patterns (True) count towards their limits."""
+        self.subscribed_bytes = 0
+        """The memory of the channels and patterns."""
         self.notification_bytes = 0
         """The memory of the watches for keyspace notifications."""
         self.has_changed = False
@@ -45,8 +50,7 @@ class Subscriber:
     @property
     def memory_bytes(self) -> int:
         """The memory of the subscriptions and of the waiting messages."""
-        names_bytes = sum(self._subscribed_bytes.values()) + SUBSCRIPTION_MEMORY_BYTES * self.count
-        return names_bytes + self.notification_bytes + len(self._unconfirmed or b"")
+        return self.subscribed_bytes + self.notification_bytes + len(self._unconfirmed or b"")
 
     @property
     def count(self) -> int:
@@ -58,15 +62,6 @@ class Subscriber:
         """Whether only pub/sub commands are allowed, because RESP2 cannot distinguish replies from messages."""
         return self.connection.state.protocol == 2 and self.count > 0
 
-    def check_limit(self, names: Sequence[bytes], *, by_pattern: bool) -> None:
-        """Raise CommandError if these new subscriptions would exceed the connection's limit."""
-        limit_bytes = MAX_PATTERNS_BYTES if by_pattern else MAX_CHANNELS_BYTES
-        if self._subscribed_bytes[by_pattern] + sum(len(name) + SUBSCRIPTION_BYTES for name in names) > limit_bytes:
-            kind = "patterns" if by_pattern else "channels"
-            raise CommandError(
-                f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first"
-            )
-
     def selects_all_events(self, name: bytes, kind: SubscriptionKind) -> bool:
         """Return whether a subscription is for all of a sentinel's events, and so for no application's messages."""
         return self._info.on_sentinel_port and kind == PATTERN and name == b"*"
@@ -74,7 +69,7 @@ class Subscriber:
     def subscribe(self, name: bytes, kind: SubscriptionKind, end: Cleanup = None) -> None:
         """Subscribe to a channel or a pattern. `end` is called on unsubscribe."""
         self.names[kind][name] = end
-        self._subscribed_bytes[kind == PATTERN] += len(name) + SUBSCRIPTION_BYTES
+        self.subscribed_bytes += subscription_bytes(name, kind)
         if not self.selects_all_events(name, kind):
             self._registry.subscribe(self, name, kind)
         self.has_changed = True
@@ -83,7 +78,7 @@ class Subscriber:
         """Unsubscribe from a channel or a pattern. Do nothing if not subscribed."""
         subscribed = self.names[kind]
         if name in subscribed:
-            self._subscribed_bytes[kind == PATTERN] -= len(name) + SUBSCRIPTION_BYTES
+            self.subscribed_bytes -= subscription_bytes(name, kind)
             if not self.selects_all_events(name, kind):
                 self._registry.unsubscribe(self, name, kind)
             self.has_changed = True

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from fastkv._core.codes import Status
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
-from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES, PatternIndex
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.slices import SMALL_STEPS
@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 
 UPDATE_BYTES = 64 << 10
 """An update takes no further name once it has this many bytes."""
+SUBSCRIPTION_BYTES = 112
+"""The memory of a count, besides its name."""
 
 Subscription = tuple[bytes, SubscriptionKind]
 
@@ -30,33 +32,42 @@ Subscription = tuple[bytes, SubscriptionKind]
 class PeerCounts:
     """The subscriber counts that one peer has sent."""
 
-    def __init__(self, peer: str, channels_bytes: int = MAX_PEER_CHANNELS_BYTES) -> None:
+    def __init__(self, peer: str, channels_bytes: int) -> None:
         self._peer = peer
         self.by_kind: dict[SubscriptionKind, dict[bytes, int]] = {kind: {} for kind in SubscriptionKind}
-        self._free_bytes = {False: channels_bytes, True: MAX_PEER_PATTERNS_BYTES}
+        self._free_bytes = channels_bytes
+        self._index = PatternIndex()
         self._warned = False
 
     def update(self, name: bytes, subscribers: int, kind: SubscriptionKind) -> None:
         """Store a count, unless it is for a new name that exceeds the limit."""
-        counts, nbytes, by_pattern = self.by_kind[kind], len(name) + SUBSCRIPTION_BYTES, kind == PATTERN
+        counts = self.by_kind[kind]
+        nbytes = len(name) + SUBSCRIPTION_BYTES + (ENTRY_BYTES if kind == PATTERN else 0)
         if counts.pop(name, 0):
-            self._free_bytes[by_pattern] += nbytes
+            self._free_bytes += nbytes
+            if kind == PATTERN:
+                self._index.remove(name)
         if not subscribers:
             return
-        if nbytes <= self._free_bytes[by_pattern]:
+        if nbytes <= self._free_bytes:
             counts[name] = subscribers
-            self._free_bytes[by_pattern] -= nbytes
+            self._free_bytes -= nbytes
+            if kind == PATTERN:
+                self._index.add(name)
         elif not self._warned:
             self._warned = True
-            log.warning("not counting all subscribers of %s: it has too many channels or patterns", self._peer)
+            log.warning("not counting all subscribers of %s: they exceed 1/32 of limits.memory_bytes", self._peer)
 
     def receiver_count(self, channel: bytes, sharded: bool) -> int:
         """Return the number of subscriptions that match a channel."""
         if sharded:
             return self.by_kind[SHARD_CHANNEL].get(channel, 0)
-        patterns = self.by_kind[PATTERN]
-        count, steps = self.by_kind[CHANNEL].get(channel, 0), steps_for_each(len(patterns))
-        return count + sum(each for pattern, each in patterns.items() if match_within(pattern, channel, steps))
+        count = self.by_kind[CHANNEL].get(channel, 0)
+        if not self.by_kind[PATTERN]:
+            return count
+        patterns = self._index.candidates(channel)
+        steps = steps_for_each(len(patterns))
+        return count + sum(self.by_kind[PATTERN][each] for each in patterns if match_within(each, channel, steps))
 
 
 class CountSender:
@@ -163,18 +174,17 @@ def _split(subscriptions: Iterable[Subscription]) -> Iterator[list[Subscription]
 class SubscriberCounts:
     """The subscriptions of this node and of its reachable peers."""
 
-    def __init__(
-        self, requests: PeerRequests, local: PubSubRegistry, channels_bytes: int = MAX_PEER_CHANNELS_BYTES
-    ) -> None:
+    def __init__(self, requests: PeerRequests, local: PubSubRegistry, channels_bytes: int) -> None:
         self._channels_bytes = channels_bytes
-        """The limit on the names of the channels that are kept for each peer."""
+        """The memory for the counts of each peer."""
         self._requests, self._local = requests, local
         self.on_counted: Callable[[list[str]], None] = lambda peers: None
         """Called with the peers whose subscribers a PUBSUB reply covers."""
         self._senders: dict[str, CountSender] = {}
         self._received: dict[str, PeerCounts] = {}
+        self._counted_for_script: list[str] | None = None
         local.on_change = self._on_change
-        requests.on_link_changed = self._on_link_changed
+        requests.link_listeners.append(self._on_link_changed)
         requests.handlers[UpdateCounts] = self._on_update
         requests.handlers[SyncCounts] = self._on_sync
 
@@ -208,6 +218,18 @@ class SubscriberCounts:
         peers = [peer for peer in self._requests.reachable if peer in self._received]
         self.on_counted(peers)
         return [self._received[peer] for peer in peers]
+
+    def counts_for_script(self) -> list[PeerCounts]:
+        """Do the same in a fiber. Only the thread-safe call of the event loop leaves its queues of handles alone."""
+        peers = [peer for peer in self._requests.reachable if peer in self._received]
+        if peers != self._counted_for_script:
+            self._counted_for_script = peers
+            asyncio.get_running_loop().call_soon_threadsafe(self._report_counted, peers)
+        return [self._received[peer] for peer in peers]
+
+    def _report_counted(self, peers: list[str]) -> None:
+        self._counted_for_script = None
+        self.on_counted(peers)
 
     async def _sync(self, peer: str) -> None:
         await self._requests.ask(peer, SyncCounts(resend=peer not in self._received))

@@ -15,6 +15,7 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.client_state import ClientState
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv._core.redis.requests import ClientFlag
+from fastkv._core.state.changes.changed_keys import find_prefix
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.replies import Push, encode
@@ -61,6 +62,7 @@ class Tracker:
     mode: TrackingMode = TrackingMode.OFF
     redirect: Client | None = None
     prefixes: tuple[bytes, ...] = ()
+    """Sorted. None starts with another, except with the empty one."""
     no_loop: bool = False
     makes_exception: bool = False
     """Whether CLIENT CACHING applies to the next command or transaction."""
@@ -84,6 +86,10 @@ class Tracker:
         """The `ClientFlag`s of the next request. With BCAST too, only its reads show which changes follow the reply."""
         untracked = TrackingMode.OPT_OUT if self.makes_exception else TrackingMode.OPT_IN
         return _WRITER if self.mode in (TrackingMode.OFF, untracked) and not self.is_changing else _READER
+
+    def prefix_of(self, key: bytes) -> bytes | None:
+        """Return the shortest of its prefixes that a key has, or None."""
+        return b"" if self.prefixes and not self.prefixes[0] else find_prefix(self.prefixes, key)
 
     def current_permissions(self) -> tuple[object, ...]:
         """Return what the client and the receiver may read. AUTH or an administrator can change either."""
@@ -145,5 +151,6 @@ class Tracker:
         """Split keys into messages as Redis does: one for each prefix, or else for each key."""
         groups: dict[bytes, list[bytes]] = {}
         for key in filter(None, keys):
-            groups.setdefault(next(filter(key.startswith, self.prefixes), key), []).append(key)
+            prefix = self.prefix_of(key)
+            groups.setdefault(key if prefix is None else prefix, []).append(key)
         return [None, *groups.values()] if None in keys else [*groups.values()]

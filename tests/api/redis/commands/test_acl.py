@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.api.redis import denial_log
 from fastkv.api.redis.acl_rules import selectors_of
 from fastkv.kv.auth import Role
 from tests.api.redis.client import Client
@@ -131,9 +130,11 @@ def test_the_log_has_the_newest_denials_first_and_no_secret(alice: Client, bob: 
     assert entries[0][b"timestamp-created"] <= entries[1][b"timestamp-created"] <= entries[0][b"timestamp-last-updated"]
     assert {b"acl_access_denied_key:2", b"acl_access_denied_cmd:1"} < set(alice("info stats").split())
     assert b"guess" not in alice.raw("acl log")
-    for number in range(denial_log.MAX_ENTRIES):
-        bob("subscribe", number)
-    assert len(alice("acl log 1000")) == denial_log.MAX_ENTRIES
+    for length in 200, 128:
+        assert alice(f"config set acllog-max-len {length}") == b"OK"
+        assert len(alice("acl log 1000")) <= length
+        bob.replies(*(("subscribe", number) for number in range(201)))
+        assert len(alice("acl log 1000")) == length
     assert (alice("acl log reset"), alice("acl log")) == (b"OK", [])
 
 

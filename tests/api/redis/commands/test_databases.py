@@ -9,7 +9,6 @@ from itertools import count
 import pytest
 
 from fastkv._core.codes import Status
-from fastkv.api.redis import limits
 from fastkv.api.redis.commands import databases
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import CommandError, encode
@@ -178,12 +177,6 @@ def test_a_flush_gives_up_without_progress(served, monkeypatch):
     monkeypatch.setattr(databases, "BATCH_PATIENCE_S", 0)
     with pytest.raises(CommandError, match="UNCERTAIN the flush"):
         flush_with_failures(served, monkeypatch, "_read_page", Status.TIMEOUT, {1})
-
-
-def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_WATCHED_BYTES", 5000)
-    assert conn("watch", "a" * 4096) == OK
-    assert "can watch at most" in str(conn("watch", "b" * 4096))
 
 
 def test_notifications_name_their_database(served, conn):

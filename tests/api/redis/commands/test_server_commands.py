@@ -31,5 +31,5 @@ def test_an_unsupported_command_fails_its_transaction(served, command):
 
 def test_a_script_is_not_told_that_a_session_command_is_unknown(conn):
     for name, command in COMMANDS.items():
-        if command.engine is None and b"|" not in name:
+        if command.engine is None and b"|" not in name and name not in (b"info", b"pubsub"):
             assert "not allowed from script" in str(conn("eval", "return redis.call(ARGV[1])", 0, name)), name

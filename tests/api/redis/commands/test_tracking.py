@@ -167,9 +167,9 @@ def test_a_key_that_may_not_be_read_is_not_named(secured, options, change):
 
 
 @pytest.mark.parametrize("first", ["PING", "SET other 1"])
-def test_a_read_of_too_many_keys_to_track_empties_the_cache_after_its_reply(served, first):
-    client = tracking(served)
-    for count, expected in ((10_000, []), (10_001, [None])):
+def test_a_read_of_too_many_keys_to_track_empties_the_cache_after_its_reply(share, first):
+    client = tracking(share(limits={"request_memory_bytes": 64 << 20}))
+    for count, expected in ((20_000, []), (21_000, [None])):
         client.send("MULTI", first, "EXISTS " + " ".join(map(str, range(count))), "EXEC")
         while client.answer() not in ([b"PONG", 0], [b"OK", 0]):
             continue

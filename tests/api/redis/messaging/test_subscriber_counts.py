@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import tracemalloc
 from types import SimpleNamespace
 
 import pytest
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
-from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
 from fastkv.service import peer_requests
@@ -20,9 +20,9 @@ from fastkv.wire.peer_requests import SubscriptionKind
 
 @pytest.mark.parametrize("kind", [CHANNEL, PATTERN, SHARD_CHANNEL])
 def test_names_beyond_the_limit_are_not_stored(kind: SubscriptionKind, caplog: pytest.LogCaptureFixture) -> None:
-    counts = PeerCounts("node-2")
-    stored, limit = counts.by_kind[kind], MAX_PEER_PATTERNS_BYTES if kind == PATTERN else MAX_PEER_CHANNELS_BYTES
-    names = [bytes([number]) * (limit // 4 - SUBSCRIPTION_BYTES) for number in range(6)]
+    counts = PeerCounts("node-2", 45_000)
+    stored = counts.by_kind[kind]
+    names = [bytes([number]) * 10_000 for number in range(6)]
     for name in names:
         counts.update(name, 1, kind)
     assert [name[0] for name in stored] == [0, 1, 2, 3]
@@ -30,6 +30,19 @@ def test_names_beyond_the_limit_are_not_stored(kind: SubscriptionKind, caplog: p
     for name, subscribers in (names[0], 0), (names[1], 7), (names[5], 2):
         counts.update(name, subscribers, kind)
     assert {name[0]: subscribers for name, subscribers in stored.items()} == {1: 7, 2: 1, 3: 1, 5: 2}
+
+
+@pytest.mark.parametrize("kind", [CHANNEL, PATTERN])
+def test_the_limit_is_close_to_the_memory_of_the_counts(kind: SubscriptionKind) -> None:
+    counts = PeerCounts("node-2", 1 << 20)
+    tracemalloc.start()
+    try:
+        for number in range(10_000):
+            counts.update(b"room:%d:*" % number, 1, kind)
+        used_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert 1 << 19 < used_bytes < 1 << 20
 
 
 class Side:
@@ -41,7 +54,7 @@ class Side:
     def __init__(self) -> None:
         self.loses = False
         self.requests, self.local = PeerRequests(self, lambda: None), PubSubRegistry()
-        self.counts = SubscriberCounts(self.requests, self.local)
+        self.counts = SubscriberCounts(self.requests, self.local, 1 << 20)
 
     def send(self, node_id: str, frame: bytes) -> bool:
         for opcode, _, code, request_id, body in () if self.loses else FrameReader(1 << 20).feed(frame):

@@ -114,7 +114,7 @@ def test_only_a_user_of_all_keys_changes_functions():
 
 
 def test_the_libraries_are_limited_and_need_an_upgraded_cluster():
-    redis = LocalEngine()
+    redis = LocalEngine(memory_bytes=64 << 20)
     replies = [redis("function", "load", library(name, name, before=" " * (6 << 20))) for name in "abc"]
     assert [b"delete some" in reply for reply in replies] == [False, False, True]
     redis.table.set_limits(LIMITS, is_agreed=False)

@@ -165,7 +165,7 @@ def test_a_sample_pairs_each_field_with_its_value(redis):
 
 def test_a_huge_sample_is_refused(redis):
     redis("sadd s 1")
-    assert redis("srandmember", "s", -INT64_MAX).startswith(b"-ERR a random sample is limited to 1000000 elements")
+    assert redis("srandmember", "s", -INT64_MAX).startswith(b"-ERR request too large: its intermediate")
 
 
 def test_spop_returns_each_member_once(redis):

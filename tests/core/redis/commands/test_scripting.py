@@ -10,7 +10,6 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.redis import workspace
 from fastkv._core.redis.commands import scripting
-from fastkv._core.redis.errors import ReplyError
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, parse
@@ -286,14 +285,14 @@ def test_random_numbers_differ_between_scripts(local):
     assert len({local("EVAL", "local x = math.random(1e9) math.randomseed(1) return x", 0) for _ in range(20)}) == 20
 
 
-def test_the_least_recently_used_script_is_evicted(local, monkeypatch):
-    monkeypatch.setattr(scripting, "MAX_SCRIPTS", 2)
+def test_the_least_recently_used_script_is_evicted(local):
     scripts = local.engine.scripts
-    first, second = scripts.load(b"return 1"), scripts.add(b"return 2")
+    scripts.budget_bytes = 800
+    first, second = scripts.add(b"return 1"), scripts.add(b"return 2")
     assert local("EVALSHA", first, 0) == b":1\r\n"
     third = scripts.add(b"return 3")
     assert [scripts.source(name) for name in (first, second, third)] == [b"return 1", None, b"return 3"]
-    monkeypatch.setattr(scripting, "MAX_SCRIPT_BYTES", 10)
+    scripts.budget_bytes = 10
     scripts.add(b"return 4")
     assert len(scripts) == 1
     scripts.flush()
@@ -418,8 +417,7 @@ def test_compilation_and_conversion_have_a_time_limit(local, monkeypatch):
     source = b"local a return a" + b" or a" * 100_000
     assert b"request too long" in local("EVAL", source, 0)
     assert b"request too long" in local("EVAL", SHARED + "return t", 0)
-    with pytest.raises(ReplyError, match="request too long"):
-        local.engine.scripts.load(source)
+    assert b"request too long" in local(scripting.LOAD_SCRIPT, source)
 
 
 def test_garbage_does_not_count_towards_the_memory_limit(local):

@@ -222,7 +222,7 @@ def test_random_members_are_distinct_unless_the_count_is_negative():
     repeated = texts(local("zrandmember z -300 withscores"))
     assert repeated[::2] == repeated[1::2]
     assert set(repeated) == everyone
-    assert local("zrandmember", "z", -(2**62)).startswith(b"-ERR a random sample is limited")
+    assert local("zrandmember", "z", -(2**62)).startswith(b"-ERR request too large: its intermediate")
 
 
 @pytest.mark.parametrize("size", [5, 128])
