@@ -12,7 +12,7 @@ truncated.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 MAX_REMOVED_DISKS = 64
@@ -40,6 +40,8 @@ class Member:
     """Whether this learner is promoted to a voter once it has caught up."""
     replaces: str = ""
     """The voter that is removed in the same change that promotes this learner."""
+    limits: tuple[int, ...] = ()
+    """Its own limits on a request, if they are above the cluster's. They stand in for its status while it is down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,7 @@ class Membership:
                 "disk": member.disk,
                 "promote": member.promote,
                 "replaces": member.replaces,
+                **({"limits": member.limits} if member.limits else {}),
             }
             for member in self.members
         ]
@@ -127,7 +130,8 @@ class Membership:
             fields = json.loads(body)
             members = tuple(
                 Member(
-                    str(m["id"]), str(m["raft"]), str(m["http"]), int(m["disk"]), bool(m["promote"]), str(m["replaces"])
+                    str(m["id"]), str(m["raft"]), str(m["http"]), int(m["disk"]), bool(m["promote"]),
+                    str(m["replaces"]), tuple(int(limit) for limit in m.get("limits", ())),
                 )
                 for m in fields["members"]
             )
@@ -231,9 +235,10 @@ class RaiseVersion:
 
 @dataclass(frozen=True, slots=True)
 class RecordLimits:
-    """Record the limits that suit all members."""
+    """Record the limits that suit all members, and those of the members that have higher ones."""
 
     limits: tuple[int, ...]
+    higher: Mapping[str, tuple[int, ...]]
 
 
 Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion | RecordLimits
@@ -250,7 +255,8 @@ def plan(current: Membership, change: Change) -> Membership:
             raise ChangeRefused(f"the cluster already uses protocol version {current.version}")
         return replace(current, version=change.version, limits=change.limits or current.limits)
     if isinstance(change, RecordLimits):
-        return replace(current, limits=change.limits)
+        members = tuple(replace(each, limits=change.higher.get(each.node_id, ())) for each in current.members)
+        return replace(current, members=members, limits=change.limits)
     member = current.get(change.node_id)
     if member is None:
         raise ChangeRefused(f"member {change.node_id!r} not found")

@@ -11,12 +11,13 @@ member that has never connected: like any node that joins later, it must support
 A new cluster agrees in the same way before its first election, and its first entry has the result (docs/adr/0056).
 
 The limits on a request are agreed in the same way, as the lowest of the members' settings. They are lowered as soon as
-a member reports less, and raised only while none is down.
+a member reports less. A member that is down counts with the limits that the membership records for it, so it does not
+keep another member's low limits in force after those were raised.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
@@ -26,6 +27,9 @@ from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
 from fastkv.version import __version__
+
+MEMBER_LIMITS_MIN_VERSION = 11
+"""An older member would drop `Member.limits`."""
 
 
 class KnownMembers(Protocol):
@@ -111,8 +115,8 @@ class VersionTracker:
         awaits_others = reachable < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
         awaits_backup = self._members.has_met_restored and not raft.log.last_index
         raft.awaits_members = awaits_others or awaits_backup
-        statuses = [status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers]
-        version, limits = self._agree(statuses, is_complete=True)
+        statuses = {peer: status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers}
+        version, limits = self._agree(statuses, missing={})
         raft.first_membership = replace(self._members.with_disks(initial), version=version, limits=limits)
 
     def propose_update(self, now: int) -> None:
@@ -120,26 +124,42 @@ class VersionTracker:
         raft, current = self._raft, self._raft.membership
         if raft.role != LEADER or raft.history.index > raft.commit_index:
             return
-        recent = self._gossip.recent_statuses(now)
+        recent = {peer: status for peer, status in self._gossip.recent_statuses(now).items() if peer in raft.peers}
         # A member's disk ID is recorded when it first connects.
-        missing = {member.node_id for member in current.members if member.disk} - {raft.node_id, *recent}
-        version, limits = self._agree([recent[peer] for peer in raft.peers if peer in recent], is_complete=not missing)
+        missing = {
+            member.node_id: member.limits or current.limits
+            for member in current.members
+            if member.disk and member.node_id != raft.node_id and member.node_id not in recent
+        }
+        version, limits = self._agree(recent, missing)
+        recorded = {member.node_id: member.limits for member in current.members if member.limits}
+        higher = recorded
+        if current.version >= MEMBER_LIMITS_MIN_VERSION and not self._is_splitting():
+            known = self._limits_by_member(recent, missing)
+            higher = {node_id: own for node_id, own in known.items() if own != limits and current.get(node_id)}
         try:
             if version > current.version:
                 raft.change(RaiseVersion(version, limits))
-            elif limits != current.limits:
-                raft.change(RecordLimits(limits))
+            elif limits != current.limits or higher != recorded:
+                raft.change(RecordLimits(limits, higher))
         except ChangeRefused:
             return              # retried on a later call
 
-    def _agree(self, statuses: list[PeerStatus], *, is_complete: bool) -> tuple[int, tuple[int, ...]]:
-        """Return the version and the limits that suit this node and these peers. If any is missing, neither rises."""
+    def _agree(
+        self, statuses: Mapping[str, PeerStatus], missing: Mapping[str, tuple[int, ...]]
+    ) -> tuple[int, tuple[int, ...]]:
+        """Return the version and the limits that suit all members. `missing` has the limits of those that are down."""
         current = self._raft.membership
         if self._is_splitting():        # the source and the standby must apply entries alike
             return current.version, current.limits
-        supported = min([self.newest, *(status.protocol for status in statuses)])
-        version = max(current.version, supported) if is_complete else current.version
-        reported = [self._own_limits, *(status.limits for status in statuses if status.limits)]
-        if current.limits and not is_complete:
-            reported.append(current.limits)
-        return version, tuple(map(min, zip(*reported, strict=True))) if version >= LIMITS_MIN_VERSION else ()
+        supported = min([self.newest, *(status.protocol for status in statuses.values())])
+        version = current.version if missing else max(current.version, supported)
+        known = self._limits_by_member(statuses, missing).values()
+        return version, tuple(map(min, zip(*known, strict=True))) if version >= LIMITS_MIN_VERSION else ()
+
+    def _limits_by_member(
+        self, statuses: Mapping[str, PeerStatus], missing: Mapping[str, tuple[int, ...]]
+    ) -> dict[str, tuple[int, ...]]:
+        reported = {peer: status.limits for peer, status in statuses.items()}
+        known = {**missing, **reported, self._raft.node_id: self._own_limits}
+        return {node_id: limits for node_id, limits in known.items() if limits}

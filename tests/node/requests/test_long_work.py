@@ -277,7 +277,7 @@ def test_a_follower_announces_a_large_entry_before_it_applies_it(three):
     assert ("node-2", True, 0) in announced
 
 
-def test_the_cluster_uses_the_lowest_limits_and_raises_them_only_while_all_members_are_up():
+def test_the_cluster_uses_the_lowest_limits_and_keeps_those_of_a_member_that_is_down():
     cluster = Cluster(THREE)
     raft, low = cluster.node.raft, RequestLimits(memory_bytes=1 << 26)
     assert raft.membership.limits == RequestLimits()
