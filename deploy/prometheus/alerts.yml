@@ -390,9 +390,10 @@ groups:
           runbook: "docs/failures.md#fastkvshardusersoutdated"
 
       # Each node has its own record. The ranges bridge restarts, which would otherwise begin the hour again.
+      # A time far in the future is from a wrong clock, and does not count.
       - alert: FastkvShardBackupMissing
         expr: >-
-          time() - max by (job) (max_over_time(fastkv_last_backup_timestamp_seconds[30m])) > 26 * 3600
+          min by (job) (abs(time() - max_over_time(fastkv_last_backup_timestamp_seconds[30m]))) > 26 * 3600
           and max by (job) (max_over_time(fastkv_shard_slots[30m])) > 0
         for: 1h
         labels:

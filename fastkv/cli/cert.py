@@ -177,7 +177,7 @@ def client(name: str, days: int, directory: Path, as_json: bool) -> None:
 @click.argument("name")
 @click.option(
     "--if-needed", is_flag=True,
-    help="Renew only if half of the validity has passed, or if it exceeds both --days and Safari's limit of 825 days.",
+    help="Renew only if the validity has not begun, is half over, or exceeds both --days and Safari's 825 days.",
 )  # fmt: skip
 @days_option(YEAR_DAYS)
 @directory_option

@@ -527,7 +527,10 @@ class HistorySettings:
         "The maximum size of the history on disk, which survives restarts. 0 keeps none. With `server.etcd_port`, the "
         "default is 2 GiB.",
     )
-    disk_age_s: int = integer(0, "s", 0, 86_400 * 3650, "The maximum age of a change on disk. 0: no limit.")
+    disk_age_s: int = integer(
+        0, "s", 0, 86_400 * 3650,
+        "The maximum age of a change on disk. The time from the last change to a restart does not count. 0: no limit.",
+    )  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)

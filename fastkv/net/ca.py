@@ -92,8 +92,8 @@ class CertificateAuthority:
     def renew(self, name: str, days: int, *, if_needed: bool = False) -> bool:
         """Reissue NAME.crt with the same key and names, and return whether it was reissued.
 
-        With `if_needed`, do so only if half of its validity has passed, or if it is valid for longer than both `days`
-        and `LONGEST_SERVER_VALIDITY`. Raise ValueError if there is no such certificate from this CA.
+        With `if_needed`, do so only if it is not valid yet, if half of its validity has passed, or if it is valid for
+        longer than both `days` and `LONGEST_SERVER_VALIDITY`. Raise ValueError if this CA has no such certificate.
         """
         path = self.path_of(name)
         if not path.exists():
@@ -104,7 +104,7 @@ class CertificateAuthority:
             raise ValueError(f"{path} is not a node or client certificate from the CA in {self._directory}")
         validity = old.not_valid_after_utc - old.not_valid_before_utc
         too_long = validity > max(LONGEST_SERVER_VALIDITY, timedelta(days=days) + BACKDATE)
-        if if_needed and not too_long and datetime.now(UTC) < old.not_valid_before_utc + validity / 2:
+        if if_needed and not too_long and timedelta() <= datetime.now(UTC) - old.not_valid_before_utc < validity / 2:
             return False
         builder = _certificate_builder(old.subject, old.issuer, key, days)
         for extension in old.extensions:

@@ -83,7 +83,7 @@ class StoredSet(NamedTuple):
 
 
 def find_sets(destination: Destination, sizes: Mapping[str, int], on_unreadable: OnUnreadable) -> Iterator[StoredSet]:
-    """Yield the sets with a generated name and a valid manifest, newest first."""
+    """Yield the sets with a generated name and a valid manifest, latest name first. Its date may be wrong."""
     for name in sorted({path.partition("/")[0] for path in sizes}, reverse=True):
         manifests = [each for each in (MANIFEST, INCOMPLETE_MANIFEST) if f"{name}/{each}" in sizes]
         if not manifests or not _SET_NAME.fullmatch(name):

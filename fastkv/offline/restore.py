@@ -25,6 +25,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
+from operator import methodcaller
 from pathlib import Path
 from typing import Any
 
@@ -428,8 +429,8 @@ def _choose_archive(directory: Path, backup: Backup, lineage: Lineage, target: R
     if not found:
         raise BadArchive("no archive continues from the end of the backup: " + "; ".join(problems))
     if target.time is not None:
-        dated = [archive for archive in found if archive.index_at(target.time) >= backup.index]
-        return max(dated or found, key=lambda archive: archive.index_at(target.time or 0.0))
+        # A run in which the time is ambiguous is not skipped: the other nodes may have been down or behind.
+        return max(found, key=methodcaller("index_at", target.time))
     return max(found, key=lambda archive: archive.last)
 
 

@@ -70,13 +70,20 @@ def select_expired(newest: Stored, older: list[Stored], clusters: Collection[str
         kept.update(name for _, _, name in ranked[::-1][:count])
     if not newest.is_complete:
         files = [each for each in older if not each.is_set]
-        kept.add(max((each.name for each in older if each.is_set and each.is_complete), default=""))
+        if complete := [each for each in older if each.is_set and each.is_complete]:
+            kept.add(max(complete, key=lambda each: (_positions(each, clusters), each.name)).name)
         # A file from before a split may be the only backup of the missing slots.
         if newest.is_set:
             kept.update(each.name for each in files)
         elif whole := [each for each in files if each.is_complete]:
             kept.add(max(whole, key=lambda each: max(backup.revision for backup in each.backups.values())).name)
     return [each for each in older if each.name not in kept]
+
+
+def _positions(stored: Stored, clusters: Collection[str]) -> list[tuple[int, int]]:
+    """Return each cluster's revision and index. In a later set, none is lower."""
+    backups = map(stored.backups.get, sorted(clusters))
+    return [(0, 0) if backup is None else (backup.revision, backup.applied_index) for backup in backups]
 
 
 def apply_to_file(destination: Destination, received: Received, policy: Policy) -> list[str]:
@@ -152,10 +159,13 @@ def _files_of(stored: Stored, sizes: Mapping[str, int]) -> list[str]:
 
 def _abandoned_uploads(sizes: Mapping[str, int], clusters: Collection[str]) -> Iterator[str]:
     prefixes = set(map(file_prefix, clusters))
-    limit = f"{datetime.now(UTC) - ABANDONED_AFTER:{TIME_FORMAT}}"
+    earliest = f"{datetime.now(UTC) - ABANDONED_AFTER:{TIME_FORMAT}}"
+    latest = f"{datetime.now(UTC) + ABANDONED_AFTER:{TIME_FORMAT}}"       # a later one was named by a wrong clock
     for name in sizes:
         match = _FILE_NAME.fullmatch(name.removesuffix(UNVERIFIED_SUFFIX))
-        if match and name.endswith(UNVERIFIED_SUFFIX) and match["prefix"] in prefixes and match["time"] < limit:
+        if match is None or not name.endswith(UNVERIFIED_SUFFIX) or match["prefix"] not in prefixes:
+            continue
+        if not earliest <= match["time"] <= latest:
             yield name
 
 

@@ -123,6 +123,7 @@ class TrialRecorder:
     def _sample(self) -> None:
         if (record := self._trial.record) is None:
             return
+        record.follow_clock()
         before, self._totals = self._totals, self._read_totals()
         for (finding, example), count in (self._totals - before).items():
             self._trial.note(finding, example, count)

@@ -15,19 +15,27 @@ import logging
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv.errors import StorageError
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.storage.fsync import write_durably
+from fastkv.storage.wall_clock import ClockSetting
 
 log = logging.getLogger(__name__)
 
 LAST_BACKUP_FILE = "last_backup"
-"""In the data directory. It has one line: the seconds since the Unix epoch."""
+"""In the data directory. It has one line: the seconds since the Unix epoch, and the `ClockSetting`."""
+MAX_AHEAD_S = 3600
+"""A time that is further in the future was recorded by a wrong clock."""
 MAX_CLAIMS = 64
 MAX_CLAIM_CHARACTERS = 4096
+
+
+class _Saved(NamedTuple):
+    at: int
+    setting: ClockSetting
 
 
 class BackupReports:
@@ -35,18 +43,26 @@ class BackupReports:
 
     def __init__(self, directory: Path | None = None) -> None:
         self._file = None if directory is None else directory / LAST_BACKUP_FILE
-        self.saved_at = 0 if self._file is None else _read_time(self._file)
-        """In seconds since the Unix epoch; 0 if no backup was reported."""
+        self._saved = None if self._file is None else _read_saved(self._file)
         self._writing = asyncio.Lock()
         self._claims: dict[str, str] = {}
 
+    @property
+    def saved_at(self) -> int:
+        """The Unix time of the last backup, by the clock's present setting; 0 if there is none or it is unknown."""
+        if self._saved is None:
+            return 0
+        at = self._saved.at + round(self._saved.setting.step_to(ClockSetting.current()))
+        return at if at <= time.time() + MAX_AHEAD_S else 0
+
     async def record(self, deliver: AdminCallback) -> None:
         """Record that a backup has succeeded."""
-        self.saved_at = int(time.time())
+        self._saved = _Saved(int(time.time()), ClockSetting.current())
         try:
             if self._file is not None:
                 async with self._writing:
-                    await asyncio.to_thread(write_durably, self._file, b"%d\n" % self.saved_at)
+                    line = f"{self._saved.at} {self._saved.setting}\n"
+                    await asyncio.to_thread(write_durably, self._file, line.encode())
         except (OSError, StorageError) as error:
             log.warning("cannot write %s, so a restart forgets the last backup: %s", self._file, error)
             deliver(Status.NO_SPACE, {"error": f"cannot write {LAST_BACKUP_FILE}: {error}"})
@@ -64,11 +80,12 @@ class BackupReports:
         deliver(Status.OK, {"by": owner})
 
 
-def _read_time(file: Path) -> int:
+def _read_saved(file: Path) -> _Saved | None:
     try:
-        return int(file.read_bytes())
+        at, _, setting = file.read_text().partition(" ")
+        return _Saved(int(at), ClockSetting.parse(setting))
     except FileNotFoundError:
-        return 0
+        return None
     except (OSError, ValueError) as error:
         log.warning("%s is unreadable and is ignored, so this node reports no backup: %s", file, error)
-        return 0
+        return None

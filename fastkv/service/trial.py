@@ -15,6 +15,7 @@ from fastkv.codec import escape_bytes, prefix_end
 from fastkv.service.diagnostics.fields import Json
 from fastkv.shard_map import field as field_of
 from fastkv.shard_map import slot_of_range
+from fastkv.storage.wall_clock import UNRECORDED, ClockSetting
 
 MAX_EXAMPLE_CHARACTERS = 200
 MAX_HOSTS = 1024
@@ -61,6 +62,15 @@ class TrialRecord:
     """The connections to the cluster port that have used keys, by host."""
     slot_readers: list[str] = field(default_factory=list)
     """The hosts that have read the slots. A cluster client does so on any one connection, to any node."""
+    clock: str = field(default_factory=lambda: str(ClockSetting.current()))
+    """The setting that `since` was read with."""
+
+    def follow_clock(self) -> None:
+        """Correct `since` if the clock has been set."""
+        setting = ClockSetting.current()
+        if step_s := ClockSetting.parse(self.clock).step_to(setting):
+            self.since += round(step_s)
+            self.clock = str(setting)
 
     def to_json(self) -> Json:
         """Return the record as JSON values."""
@@ -74,7 +84,9 @@ class TrialRecord:
             raise ValueError("invalid count: expected an integer")
         readers = [str(host) for host in field_of(fields, "slot_readers", list)]
         deployment, since = field_of(fields, "deployment", str), field_of(fields, "since", int)
-        return cls(deployment, since, counts, examples, hosts, readers)
+        has_clock = isinstance(fields, dict) and "clock" in fields
+        clock = ClockSetting.parse(field_of(fields, "clock", str)) if has_clock else UNRECORDED
+        return cls(deployment, since, counts, examples, hosts, readers, str(clock))
 
 
 class Trial:

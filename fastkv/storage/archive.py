@@ -8,6 +8,7 @@ same names and bytes as their segments, so the same code reads and verifies both
 ARCHIVE/NODE_ID/DISK-FIRST/     a run: consecutive segments of one data directory, starting with segment FIRST
     archive.json                the cluster, node and disk ID of the log
     times                       one line per pass: `unix time, commit index`, by this node's clock
+    clocks                      one line per start and per step of that clock: `offset in times, ClockSetting`
     *.wal                       segments; the newest one grows
 ```
 
@@ -28,11 +29,13 @@ from typing import NamedTuple
 
 from fastkv.storage.fsync import sync_directory, sync_file, write_durably
 from fastkv.storage.wal.recovery import find_segments, segment_path
+from fastkv.storage.wall_clock import ClockSetting
 
 log = logging.getLogger(__name__)
 
 METADATA_FILE = "archive.json"
 TIMES_FILE = "times"
+CLOCKS_FILE = "clocks"
 RUN_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})")
 COPY_BYTES = 1 << 20
 WRITEBACK_BYTES = 8 << 20
@@ -46,6 +49,7 @@ class _LogState(NamedTuple):
     position: int
     commit: int
     at: float
+    setting: ClockSetting
 
 
 class LogArchive:
@@ -57,12 +61,14 @@ class LogArchive:
         self._disk = disk
         self._interval_s = interval_s
         self._changed = threading.Condition()
-        self._offered = _LogState(0, 0, 0.0)
+        self._offered = _LogState(0, 0, 0.0, ClockSetting.current())
         self._closing = False
         self._log = Path()
         self._run = Path()
         self._copy: _SegmentCopy | None = None
-        self._archived = _LogState(0, 0, 0.0)
+        self._archived = self._offered
+        self._setting: ClockSetting | None = None
+        """The last one that this process wrote to `clocks`."""
         self.next_segment = 0
         """Segments with a lower ID are fully archived."""
         self.problem = ""
@@ -78,7 +84,7 @@ class LogArchive:
 
     def offer(self, position: int, commit: int) -> None:
         """Report that the log is durable up to `position` and committed up to entry `commit`. Does not block."""
-        before, self._offered = self._offered, _LogState(position, commit, time.time())
+        before, self._offered = self._offered, _LogState(position, commit, time.time(), ClockSetting.current())
         if before.position >> 32 != position >> 32:
             with self._changed:
                 self._changed.notify_all()
@@ -116,7 +122,7 @@ class LogArchive:
                 self._changed.wait_for(self._has_work, self._interval_s)
                 closing = self._closing
             state = self._offered
-            if state.position <= self._archived.position and state.commit <= self._archived.commit:
+            if state.position <= self._archived.position and not self._needs_mark(state):
                 continue
             try:
                 self._archive(state)
@@ -156,9 +162,26 @@ class LogArchive:
             self._copy.close()
             self._copy = None
             self.next_segment += 1
-        if state.commit > self._archived.commit:
-            _append_durably(self._run / TIMES_FILE, f"{state.at:.3f} {state.commit}\n".encode())
+        if self._needs_mark(state):
+            self._write_mark(state)
         self._archived = state
+
+    def _needs_mark(self, state: _LogState) -> bool:
+        """Return whether more is committed, or the clock was set, which tells a reader that earlier marks are wrong."""
+        return state.commit > self._archived.commit or self._was_clock_set(state)
+
+    def _was_clock_set(self, state: _LogState) -> bool:
+        return self._setting is not None and self._setting.step_to(state.setting) != 0
+
+    def _write_mark(self, state: _LogState) -> None:
+        times = self._run / TIMES_FILE
+        is_new_setting = self._setting is None or self._was_clock_set(state)
+        if is_new_setting:
+            offset = times.stat().st_size if times.exists() else 0
+            _append_durably(self._run / CLOCKS_FILE, f"{offset} {state.setting}\n".encode())
+        _append_durably(times, f"{state.at:.3f} {state.commit}\n".encode())
+        if is_new_setting:
+            self._setting = state.setting
 
 
 class _SegmentCopy:
@@ -215,9 +238,12 @@ def _mkdir_durably(directory: Path) -> None:
 
 def _append_durably(path: Path, line: bytes) -> None:
     is_new = not path.exists()
-    fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    fd = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        os.write(fd, line)
+        if (size := os.fstat(fd).st_size) and os.pread(fd, 1, size - 1) != b"\n":
+            line = b"?\n" + line        # a torn line must not become valid, or join this one
+        while line:
+            line = line[os.write(fd, line) :]
         sync_file(fd, data_only=True)
     finally:
         os.close(fd)

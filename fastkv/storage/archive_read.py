@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
 from fastkv.raft_log_types import Segment
-from fastkv.storage.archive import METADATA_FILE, TIMES_FILE
+from fastkv.storage.archive import METADATA_FILE
+from fastkv.storage.archive_times import ArchiveTimes
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.wal.format import (
     SEGMENT_HEADER_BYTES,
@@ -104,8 +105,8 @@ class ArchivedLog:
             raise BadArchive(f"the archive in {run} is empty")
         self._index, self._salt = found.index, found.salt
         self._configurations = [membership for _, membership in found.configurations]
-        self._times = _read_times(run)
-        known = max([found.hard_state.commit, *(index for _, index in self._times)])
+        self._times = ArchiveTimes(run)
+        known = max(found.hard_state.commit, self._times.last_commit)
         self.first = found.index.base_index + 1
         """The oldest available entry."""
         self.last = min(found.index.last_index, known)
@@ -119,8 +120,8 @@ class ArchivedLog:
         return any(lineage.has_member(self.cluster, disk) for disk in peers)
 
     def index_at(self, moment: float) -> int:
-        """Return the commit index that the node had recorded at `moment`, by its own clock, or 0 if there is none."""
-        return max((index for at, index in self._times if at <= moment), default=0)
+        """Return the commit index that the node had recorded at `moment`; see `ArchiveTimes.index_at`."""
+        return self._times.index_at(moment)
 
     def entries(self, first: int, last: int) -> Iterator[Segment]:
         """Yield the committed entries `first` to `last`. Raises BadArchive if they are missing or corrupt."""
@@ -151,19 +152,3 @@ def _read_metadata(run: Path) -> _Writer:
         return _Writer(str(metadata["cluster"]), str(metadata["node_id"]), int(metadata["disk"]))
     except (OSError, ValueError, LookupError, TypeError) as error:
         raise BadArchive(f"cannot read the cluster and node ID from {run / METADATA_FILE}: {error}") from error
-
-
-def _read_times(run: Path) -> list[tuple[float, int]]:
-    """Return the valid lines of `times`. They may be out of order if the node's clock was set back."""
-    try:
-        lines = (run / TIMES_FILE).read_text().split("\n")[:-1]
-    except FileNotFoundError:
-        return []
-    times = []
-    for line in lines:
-        at, _, index = line.partition(" ")
-        try:
-            times.append((float(at), int(index)))
-        except ValueError:
-            continue        # torn by a power loss; the other lines are still valid
-    return times

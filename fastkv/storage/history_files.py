@@ -3,6 +3,9 @@
 The event loop decides everything, and keeps the list of segments. One thread executes its decisions in order, so a read
 sees all earlier writes. The history is never worth a failed request: if the disk is short or full, or a segment is
 corrupt, the oldest changes are dropped with a warning. Any other disk error stops the node.
+
+Ages do not depend on the wall clock, because a wrong one would drop everything. The files' modification times are set
+from a steady clock, which each start continues from the newest file. The time between the two does not count.
 """
 
 from __future__ import annotations
@@ -16,9 +19,11 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from fastkv._core.clock import boot_time_ns
 from fastkv._core.state.changes.history import History
 from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.history_segment import (
@@ -45,7 +50,7 @@ class _Segment:
     after: int
     nbytes: int
     written_at: float
-    """The wall time of its newest change, like the file's modification time."""
+    """The time of its newest change by `HistoryFiles._now`, and the file's modification time."""
 
 
 class SegmentPart(NamedTuple):
@@ -72,13 +77,14 @@ class HistoryFiles:
         self._disk_limit_bytes = limit_bytes
         self._segment_bytes = min(SEGMENT_BYTES, limit_bytes // MIN_SEGMENTS)
         self._appending_until = self._warned_at = 0.0
-        """The wall time at which the newest segment is closed, and the monotonic time of the last warning."""
+        """The time at which the newest segment is closed, and the monotonic time of the last warning."""
         self.last = revision
         self.pending_bytes = 0
         self.on_gap: Callable[[], object] = lambda: None
         self._unsynced: set[Path] = {path}
         """The files and the directory, if they have changed since the last sync. Only the thread uses this."""
         self._segments = self._recover()
+        self._booted_at = (self._segments[-1].written_at if self._segments else time.time()) - boot_time_ns() / 1e9
         self.nbytes = sum(segment.nbytes for segment in self._segments)
         self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="history", daemon=True)
@@ -93,6 +99,9 @@ class HistoryFiles:
         """Finish the writes, and stop the thread."""
         self._jobs.put(None)
         self._thread.join()
+
+    def _now(self) -> float:
+        return self._booted_at + boot_time_ns() / 1e9
 
     def _recover(self) -> list[_Segment]:
         """Return the segments up to `last`, and remove everything else."""
@@ -118,14 +127,17 @@ class HistoryFiles:
             return []
         if (nbytes := sum(HEADER_BYTES + len(changes) for _, _, changes in runs)) < newest.nbytes:
             os.truncate(file, nbytes)
+            os.utime(file, (newest.written_at, newest.written_at))
             newest.nbytes = nbytes
+        for later, earlier in pairwise(reversed(segments)):     # release 0.5 used the wall clock
+            earlier.written_at = min(earlier.written_at, later.written_at)
         return segments
 
     # -- writing and retention -----------------------------------------------------------------------------------------
 
     def append(self, last: int, parts: Sequence[memoryview]) -> None:
         """Add the changes up to revision `last`; see `kv.store.HistoryStore`."""
-        nbytes, now = HEADER_BYTES + sum(map(len, parts)), time.time()
+        nbytes, now = HEADER_BYTES + sum(map(len, parts)), self._now()
         self._make_room(nbytes)
         after, self.last = self.last, last
         if nbytes > self._disk_limit_bytes:
@@ -137,7 +149,8 @@ class HistoryFiles:
         segment.nbytes, segment.written_at = segment.nbytes + nbytes, now
         self.nbytes += nbytes
         self.pending_bytes += nbytes
-        self._submit(partial(self._write, segment.after, after, last, parts), partial(self._written, segment, nbytes))
+        write = partial(self._write, segment.after, after, last, parts, now)
+        self._submit(write, partial(self._written, segment, nbytes))
 
     def _written(self, segment: _Segment, nbytes: int, error: OSError | None) -> None:
         self.pending_bytes -= nbytes
@@ -151,7 +164,7 @@ class HistoryFiles:
 
     def trim(self, compact_revision: int) -> None:
         """Drop the segments that have expired, or whose changes all precede `compact_revision`."""
-        expired_at, count = time.time() - self._age_s if self._age_s else 0, 0
+        expired_at, count = self._now() - self._age_s if self._age_s else float("-inf"), 0
         for segment in self._segments:
             if self._last_of(count) >= compact_revision and segment.written_at >= expired_at:
                 break
@@ -226,7 +239,7 @@ class HistoryFiles:
             done(None)
             return
         segment = self._segments[self._index_of(revision - 1)]
-        head = segment.after, segment.nbytes, max(0, int(time.time() - segment.written_at))
+        head = segment.after, segment.nbytes, max(0, int(self._now() - segment.written_at))
         self._submit(
             partial(self._read_bytes, segment.after, offset, max(0, min(nbytes, segment.nbytes - offset))),
             lambda data: done(SegmentPart(*head, data) if data else None),
@@ -239,7 +252,7 @@ class HistoryFiles:
 
     def prepend(self, segment: SegmentPart, done: Callable[[Exception | None], object]) -> None:
         """Add another node's whole segment, which must have revision `oldest`. `done` receives any error."""
-        until, written_at = self.oldest, time.time() - segment.age_s
+        until, written_at = self.oldest, self._now() - segment.age_s
 
         def stored(result: int | Exception) -> None:
             if isinstance(result, Exception):
@@ -274,11 +287,13 @@ class HistoryFiles:
     def _file(self, after: int) -> Path:
         return self._path / segment_name(after)
 
-    def _write(self, segment_after: int, after: int, last: int, parts: Sequence[memoryview]) -> OSError | None:
+    def _write(
+        self, segment_after: int, after: int, last: int, parts: Sequence[memoryview], written_at: float
+    ) -> OSError | None:
         """Append a run. Return the error of a full disk."""
         file = self._file(segment_after)
         self._unsynced |= {file, self._path} if after == segment_after else {file}
-        return _write_file(file, "ab", [encode_header(after, last, parts), *parts], start_write_back)
+        return _write_file(file, "ab", [encode_header(after, last, parts), *parts], written_at, start_write_back)
 
     def _store(self, segment: SegmentPart, until: int, written_at: float) -> int | Exception:
         """Write a whole segment atomically, and return its size."""
@@ -288,10 +303,9 @@ class HistoryFiles:
             parts = cut_segment(segment.data, segment.after, until)
         except ValueError as corrupt:
             return corrupt
-        if (error := _write_file(unfinished, "wb", parts, sync_file)) is not None:
+        if (error := _write_file(unfinished, "wb", parts, written_at, sync_file)) is not None:
             unfinished.unlink(missing_ok=True)
             return error
-        os.utime(unfinished, (written_at, written_at))
         unfinished.rename(file)
         sync_directory(self._path)      # an older segment must not survive a crash without this one
         return sum(map(len, parts))
@@ -326,13 +340,14 @@ class HistoryFiles:
 
 
 def _write_file(
-    path: Path, mode: str, parts: Sequence[bytes | memoryview], finish: Callable[[int], object]
+    path: Path, mode: str, parts: Sequence[bytes | memoryview], written_at: float, finish: Callable[[int], object]
 ) -> OSError | None:
     """Write `parts`, and call `finish` with the file descriptor. Return the error of a full disk."""
     try:
         with path.open(mode) as file:
             file.writelines(parts)
             file.flush()
+            os.utime(file.fileno(), (written_at, written_at))
             finish(file.fileno())
     except OSError as error:
         if not is_disk_full(error):

@@ -317,6 +317,8 @@ CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvShardBackupMissing": [
         Fires("70m", backups(f"{NEVER}+0x70", f"{NEVER}+0x70"), {"{}": "fastkv has no recent backup"}),
         Fires("70m", backups("-94000+0x40 _x15 -94000+0x14"), {"{}": "fastkv has no recent backup"}),     # a restart
+        Fires("70m", backups("-94000+0x70", "99000000+0x70"), {"{}": "fastkv has no recent backup"}),     # a clock
+        Quiet("70m", backups("-86400+0x70", "99000000+0x70")),
         Quiet("70m", backups(f"{NEVER}+0x70", "-86400+0x70")),
         Quiet("70m", backups(f"{NEVER}+0x70", f"{NEVER}+0x64 3900+0x5")),
         Quiet("70m", backups(f"{NEVER}+0x70", slots="0+0x70")),

@@ -44,6 +44,12 @@ def test_the_last_complete_set_is_kept_while_the_shards_fail_in_turn() -> None:
     assert select_expired(night(5, "a"), older, "ab", 1) == [older[0], older[2]]
 
 
+def test_a_set_that_is_dated_in_the_future_is_not_the_last_complete_one() -> None:
+    ahead = stored("shards-99", 1, "ab", is_set=True, is_complete=True)
+    older = [ahead, night(2, "ab", is_complete=True), night(3, "a"), night(4, "b")]
+    assert select_expired(night(5, "a"), older, "ab", 1) == [ahead, older[2]]
+
+
 def test_a_file_from_before_a_split_is_kept_until_the_new_shard_has_a_backup() -> None:
     before = stored("a-1", 1)
     assert select_expired(night(2, "a"), [before], "ad", 1) == []

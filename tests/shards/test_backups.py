@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from fastkv.chaos.ports import free_ports
 from fastkv.storage.archive_read import ArchivedLog, find_runs
 from tests.fixtures import checkouts
 from tests.framework.clients import binary_client, cli_environment
@@ -21,6 +22,7 @@ from tests.shards.deployment import HIGH, LOW, Deployment, release
 pytestmark = pytest.mark.e2e
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
+FUTURE_SET = "shards-20991231T000000Z-0000"
 LAST_BACKUP = "last_backup_timestamp_seconds"
 
 
@@ -98,6 +100,20 @@ def test_a_dead_shard_fails_the_backup_and_costs_no_other(deployment, backups):
     status, result = back_up(deployment, *nightly[:-2])
     assert (status, len(result["removed"])) == (0, 3)
     assert list(listing(backups)) == [Path(result["directory"]).name]
+
+
+@pytest.mark.long
+def test_an_outdated_set_from_the_future_does_not_hide_the_other_shards(deployment, backups):
+    a, b = deployment.start(a=1, b=1)
+    ahead = Path(back_up(deployment, "--directory", backups)[1]["directory"]).rename(backups / FUTURE_SET)
+    deployment.run("put", LOW, "later")
+    (moved,) = b
+    manifest = (ahead / "shards.json").read_text()
+    (ahead / "shards.json").write_text(manifest.replace(f":{moved.raft_port}", f":{free_ports(1)[0]}"))
+    back_up(deployment, "--directory", backups)
+    a.close()
+    _, result = back_up(deployment, "--directory", backups, "--keep", 1, "--endpoints", a.endpoints, "--timeout", 3)
+    assert (result["failed"], result["removed"]) == (["a"], [str(ahead)])
 
 
 @pytest.mark.long

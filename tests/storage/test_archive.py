@@ -155,10 +155,10 @@ def test_timestamps_record_when_entries_were_committed(tmp_path: Path) -> None:
     with archived(log, root) as kept:
         kept.fill(90)
     path = the_run(root) / TIMES_FILE
-    # A line that was torn, a clock that was set back, and a line that is not whole yet.
-    path.write_text("100.0 10\n200.5 20\nneither\n150.0 25\n300.0 90\n400.0 8")
+    # A line that was torn, a clock that was set back a little, and a line that is not whole yet.
+    path.write_text("100.0 10\n200.5 20\nneither\n199.5 25\n300.0 90\n400.0 8")
     read = ArchivedLog(the_run(root), 0)
-    assert [read.index_at(at) for at in (99.9, 100.0, 199.0, 201.0, 299.0, 1e12)] == [0, 10, 25, 25, 25, 90]
+    assert [read.index_at(at) for at in (99.9, 100.0, 200.0, 201.0, 299.0, 1e12)] == [0, 10, 25, 25, 25, 90]
 
 
 @pytest.fixture(scope="module")

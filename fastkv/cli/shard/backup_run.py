@@ -47,21 +47,25 @@ def _not_initialized(found: Description) -> ChangeRefused:
 
 
 def _describe_others(clusters: Clusters, endpoints: str, destination: Destination) -> list[Description]:
-    """Describe the shards that were last saved together with one at the endpoints, and still expect it there."""
+    """Describe the shards that were saved together with one at the endpoints, and still expect it there."""
     addresses = {str(address) for address in parse_endpoints(endpoints)}
 
     def is_at_endpoints(shard: Shard) -> bool:
         return any(node.raft in addresses or node.binary in addresses for node in shard.nodes)
 
-    for stored in find_sets(destination, destination.sizes(), lambda error: None):       # an older one may do
+    tried: list[list[str]] = []
+    # Another set may do if one is unreadable, or is outdated although a wrong clock gave it the latest name.
+    for stored in find_sets(destination, destination.sizes(), lambda error: None):
         shards = [each.shard for each in stored.shards]
         others = [asyncio.run(clusters.locate(shard)) for shard in shards if not is_at_endpoints(shard)]
-        if others and any(map(is_at_endpoints, shards)):
+        if others and others not in tried and any(map(is_at_endpoints, shards)):
+            tried.append(others)
             try:
                 found = asyncio.run(clusters.at_endpoints(",".join(others)))
             except NotDone:
-                return []       # the caller reports on the endpoints themselves
-            return [each for each in found if any(map(is_at_endpoints, each.shards))]
+                continue        # the caller reports on the endpoints themselves
+            if expecting := [each for each in found if any(map(is_at_endpoints, each.shards))]:
+                return expecting
     return []
 
 

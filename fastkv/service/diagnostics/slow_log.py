@@ -6,10 +6,12 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
 from fastkv._core.frontend.request_metrics import SlowFilter
 from fastkv.service.diagnostics.fields import Json, as_field
+from fastkv.storage.wall_clock import ClockSetting
 
 NEVER_US = (1 << 63) - 1
 
@@ -34,6 +36,7 @@ class SlowLog:
         self._filters: list[SlowFilter] = []
         self._entries: defaultdict[str, deque[Json]] = defaultdict(deque)
         self._threshold_us, self._length, self._last_id = NEVER_US, 0, 0
+        self._setting = ClockSetting.current()
 
     def configure(self, threshold_us: int, length: int) -> None:
         """Set the threshold, which is negative for none, and the number of entries for each API."""
@@ -50,6 +53,7 @@ class SlowLog:
 
     def add(self, api: str, client: SlowClient, words: Sequence[bytes], took_us: int, **details: object) -> None:
         """Record a request that has just ended. Its ID is the time in microseconds, which orders those of all nodes."""
+        self._follow_clock()
         self._last_id = max(self._last_id + 1, time.time_ns() // 1000)
         self._entries[api].append({
             "id": self._last_id, "time": self._last_id / 1e6, "duration_us": took_us, "api": api,
@@ -58,9 +62,20 @@ class SlowLog:
 
     def report(self, request: Json) -> Json:
         """Return the number of entries, and the first `limit` of them by `order`, a field, in descending order."""
+        self._follow_clock()
         entries = [entry for each in self._entries.values() for entry in each]
         entries.sort(key=lambda entry: entry[request["order"]], reverse=True)
         return {"count": len(entries), "entries": entries[: request["limit"]]}
+
+    def _follow_clock(self) -> None:
+        """Move the entries with a step of the clock. Those from the future would otherwise hide all later ones."""
+        setting = ClockSetting.current()
+        if step_us := round(1e6 * self._setting.step_to(setting)):
+            self._setting = setting
+            self._last_id += step_us
+            for entry in chain.from_iterable(self._entries.values()):
+                entry["id"] += step_us
+                entry["time"] = entry["id"] / 1e6
 
     def reset(self, request: Json) -> Json:
         """Discard all entries."""

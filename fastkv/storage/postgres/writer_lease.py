@@ -31,8 +31,10 @@ def describe_other_lease(connection: psycopg.Connection, schema: str, holder: st
     # A standby cannot read an unlogged table.
     if not has_table(connection, schema, "writer") or connection.execute("SELECT WHERE pg_is_in_recovery()").rowcount:
         return ""
-    live = "holder IS DISTINCT FROM %s AND expires_at > clock_timestamp() AND table_oid = tableoid"
-    if not connection.execute(f"SELECT FROM writer WHERE {live}", (holder,)).rowcount:
+    # A lease with more time left was taken while the server's clock was ahead.
+    is_live = "extract(epoch FROM expires_at - clock_timestamp()) BETWEEN 0 AND %s"
+    query = f"SELECT FROM writer WHERE holder IS DISTINCT FROM %s AND {is_live} AND table_oid = tableoid"
+    if not connection.execute(query, (holder, LEASE_S)).rowcount:
         return ""
     return f"If that node has crashed, wait up to {LEASE_S} s, or run `DELETE FROM {quote_schema(schema)}.writer`"
 

@@ -105,6 +105,8 @@ def test_a_copy_of_a_running_node_cannot_write(server: Server) -> None:
         write(copy, 2, 3, {b"c": record(3)})
         server.execute("UPDATE node_1.writer SET expires_at = now()")
         write(restarted, 3, 4, {b"d": record(4)})
+        server.execute("UPDATE node_1.writer SET expires_at = now() + interval '9 hours'")      # a clock was ahead
+        write(copy, 4, 5, {})
     assert sorted(rows(server, "node_1")) == ["a", "b", "c", "d"]
 
 
