@@ -27,6 +27,8 @@ SHARED_CERT_NAME = "nodes"
 """The base file name of the `WILDCARD_NODE` certificate; a shell would expand `*`."""
 BACKDATE = timedelta(hours=1)
 """Certificates are backdated by this much, for machines whose clocks are behind."""
+EARLIEST_DATE = datetime(2025, 1, 1, tzinfo=UTC)
+"""A clock that shows an earlier date is wrong."""
 LONGEST_SERVER_VALIDITY = timedelta(days=825)
 """Safari, and other programs that use Apple's TLS library, reject a server certificate that is valid for longer."""
 
@@ -49,7 +51,7 @@ class CertificateAuthority:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
         builder = (
-            _certificate_builder(subject, subject, key.public_key(), days)
+            _certificate_builder(subject, subject, key.public_key(), days, is_ca=True)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_usage(signs=True), critical=True)
         )
@@ -104,7 +106,9 @@ class CertificateAuthority:
             raise ValueError(f"{path} is not a node or client certificate from the CA in {self._directory}")
         validity = old.not_valid_after_utc - old.not_valid_before_utc
         too_long = validity > max(LONGEST_SERVER_VALIDITY, timedelta(days=days) + BACKDATE)
-        if if_needed and not too_long and timedelta() <= datetime.now(UTC) - old.not_valid_before_utc < validity / 2:
+        now = datetime.now(UTC)
+        is_from_future = EARLIEST_DATE < now < old.not_valid_before_utc
+        if if_needed and not too_long and not is_from_future and now < old.not_valid_before_utc + validity / 2:
             return False
         builder = _certificate_builder(old.subject, old.issuer, key, days)
         for extension in old.extensions:
@@ -137,17 +141,19 @@ class CertificateAuthority:
 
 
 def _certificate_builder(
-    subject: x509.Name, issuer: x509.Name, key: _PublicKey, days: int
+    subject: x509.Name, issuer: x509.Name, key: _PublicKey, days: int, *, is_ca: bool = False
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
+    # A CA is never renewed, so it must remain usable if this machine's clock turns out to be wrong.
+    earliest, latest = sorted([now, EARLIEST_DATE if is_ca else now])
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - BACKDATE)
-        .not_valid_after(now + timedelta(days=days))
+        .not_valid_before(earliest - BACKDATE)
+        .not_valid_after(latest + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 

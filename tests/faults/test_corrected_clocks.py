@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from fastkv.net.ca import CertificateAuthority
+from fastkv.net.certificates import CertificateFiles, Certificates
 from fastkv.storage.archive import TIMES_FILE
 from tests.e2e.backup_helpers import new_cluster
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
@@ -153,7 +153,8 @@ def test_the_start_of_a_trial_follows_the_correction(tmp_path: Path, clocks: Clo
 
 @each_error
 def test_the_history_on_disk_outlasts_a_wrong_clock(tmp_path: Path, clocks: Clocks, error_s: float) -> None:
-    settings = {"history": {"disk_bytes": "8MiB", "disk_age_s": HOUR_S, "bytes": "1MiB"}}
+    settings = {"history": {"disk_bytes": "64MiB", "disk_age_s": HOUR_S, "bytes": "1MiB"}}
+    settings["storage"] = {"memtable_bytes": 65536}     # otherwise the log repeats all changes at a restart
     with Cluster(tmp_path, 1, settings=settings, environment=clocks.environment) as cluster:
         node = cluster.start()
         first = node.put("k", "first")[1]["revision"]
@@ -178,13 +179,18 @@ def test_the_history_on_disk_expires_after_a_wrong_clock(tmp_path: Path, clocks:
         eventually(lambda: not oldest.exists(), within_s=60, what="the segment to expire")
 
 
-def test_a_certificate_from_the_future_is_renewed(tmp_path: Path, clocks: Clocks) -> None:
-    authority = CertificateAuthority.create(tmp_path, "ca", 900)
-    clocks.set_wall(ERRORS_S["hours"])
-    issue = [sys.executable, "-m", "fastkv", "cert", "client", "alice", "--dir", tmp_path]
-    subprocess.run(issue, env=os.environ | clocks.environment, check=True)
-    assert authority.renew("alice", 365, if_needed=True)
-    assert not authority.renew("alice", 365, if_needed=True)
+@each_error
+def test_certificates_from_a_wrong_clock_work_after_a_renewal(tmp_path: Path, clocks: Clocks, error_s: float) -> None:
+    """A container creates them at its first start, and renews them if needed at each later one."""
+    clocks.set_wall(error_s)
+    command("cert", "ca", "--dir", tmp_path, clocks=clocks)
+    command("cert", "node", "node-1", "--cluster", "c", "--dir", tmp_path, clocks=clocks)
+    renew = "cert", "renew", "node-1", "--if-needed", "--dir", tmp_path
+    assert command(*renew)["renewed"]
+    files = CertificateFiles(*(str(tmp_path / name) for name in ("node-1.crt", "node-1.key", "ca.crt")))
+    assert Certificates(files).verification_error == ""
+    clocks.set_wall(ERRORS_S["1970"])
+    assert not command(*renew, clocks=clocks)["renewed"]
 
 
 @pytest.mark.parametrize("error", ["years", "1970"])
