@@ -444,6 +444,7 @@ class Runtime:
 
     def _on_probe(self, late_s: float) -> None:
         self.links.reset_busy_timers()
+        self.service.gaps.flush()
         if (monitor := self.service.diagnostics.latency).threshold_ms:
             monitor.add(latency.STALL, late_s)
             monitor.add(latency.LOG_SYNC, self.log.stalled_ns() / 1e9)

@@ -62,22 +62,30 @@ class MessageGaps:
         if skipped:
             self._dropped.update(skipped)
             self._note_missed(skipped, 0)
+            self.flush()        # before any later message
 
     def note_left_out(self, counted: Iterable[str]) -> None:
-        """Record that a client was told the subscribers of this node and of these peers, but not of the others."""
+        """Record that a client was told the subscribers of this node and of these peers, but not of the others.
+
+        A script may call this from its fiber, so the report is left to the next `flush`.
+        """
         self._note_missed(set(self._peers()).difference(counted), 0)
 
     def note_missed_by_all(self, reason: str, age_ns: int) -> None:
         """Record a gap on all nodes of the cluster."""
         self.on_gap(reason, age_ns)
         self._note_missed(self._peers(), age_ns)
+        self.flush()
 
     def _note_missed(self, peers: Iterable[str], age_ns: int) -> None:
         missed_ns = max(1, boot_time_ns() - age_ns)
         for peer in peers:
             self._missed_ns[peer] = max(missed_ns, self._missed_ns.get(peer, 0))
             self._unreported.add(peer)
-        if self._timer is None:
+
+    def flush(self) -> None:
+        """Report the new gaps, unless a report has just been sent. Call this periodically."""
+        if self._unreported and self._timer is None:
             self._report_gaps()
 
     def _report_gaps(self) -> None:
