@@ -239,8 +239,9 @@ def test_a_paused_node_is_skipped_and_then_catches_up(cluster: Cluster) -> None:
             assert [numsub(follower, "pause"), names(observer)] == [3, ["observer"]]
             assert observer.eval("return 1", 0) == 1
         wait_until_closed(left_out)
+        left_out.close()        # redis-py has subscribed again
         stack.enter_context(subscribed(client(slow), "pause"))
-        assert numsub(slow, "pause") == 4
+        eventually(lambda: numsub(slow, "pause") == 4, within_s=60, what="the new subscriber to count")
         eventually(lambda: observer.publish("pause", 0) == 4, within_s=60, what="the resumed node to count")
 
 
@@ -318,7 +319,9 @@ def test_a_restarted_node_does_not_deliver_old_messages(cluster: Cluster) -> Non
         with paused(leader, other):     # so that the node catches up only after the subscription
             follower.start()
             eventually(follower.listens, within_s=60, what="the restart")
-            subscriber = stack.enter_context(subscribed(client(follower), "a/news"))
+            early = stack.enter_context(subscribed(client(follower), "a/news"))
+        assert wait_until_closed(early) == [], "the node cannot tell whether it has withheld a new message"
+        subscriber = stack.enter_context(subscribed(client(follower), "a/news"))
 
         def publish() -> Any:
             with client(cluster.leader()) as publisher:
