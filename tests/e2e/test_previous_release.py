@@ -123,7 +123,7 @@ def test_a_second_password_and_large_roles_wait_for_the_last_upgrade(cluster: Cl
                 kv.admin({"do": "transfer", "to": leader.node_id})
         eventually(lambda leader=leader: all(node.health()["leader"] == leader.node_id for node in cluster))
         for node, request in product(cluster, (added, assigned)):
-            with pytest.raises((fastkv.Unsupported, fastkv.InvalidRequest, fastkv.ChangeRefused)):
+            with pytest.raises((fastkv.RequestError, fastkv.ChangeRefused)):
                 change([node], **request)
     for node in others:
         assert node.stop() == 0
