@@ -91,7 +91,12 @@ cdef class LeaseAccess:
         for _ in range(txn_header.then + txn_header.otherwise):
             read_step(&cursor, txn.db, &step)
             operation = read_command_step(&step, &command)
-            if operation != NULL and not self.allows_command(user, operation, &command):
+            if operation == NULL:
+                continue
+            if operation.argument == Argument.STEPS:    # `allows_command` would put a key on the stack at each level
+                if not self.allows_steps(user, &command):
+                    return False
+            elif not self.allows_command(user, operation, &command):
                 return False
         return True
 
