@@ -86,6 +86,13 @@ class Probed(Cluster):
         head = b"POST /v3/%b HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n" % (route, len(body))
         self.send(self.etcd_port, head + body)
 
+    def websocket(self, frames: bytes) -> None:
+        head = b"GET /v3/watch HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+        head += b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %b\r\n\r\n" % b64encode(bytes(16))
+        connection = self.send(self.etcd_port, head)
+        assert connection.recv(1000).startswith(b"HTTP/1.1 101")
+        connection.sendall(frames)
+
     def grpc(self, method: str, *bodies: bytes, headers: tuple = ()) -> None:
         connection = self.held.enter_context(RawClient(f"http://127.0.0.1:{self.etcd_port}"))
         for body in bodies:
@@ -128,6 +135,11 @@ def json_watches() -> bytes:
     return "".join(json.dumps({"create_request": {"key": b64encode(key).decode()}}) for key in names(200)).encode()
 
 
+def websocket_watches() -> bytes:
+    body = json_watches()
+    return b"\x81\xfe" + len(body).to_bytes(2) + bytes(4) + body
+
+
 JSON_WATCH = ((":path", "/v3/watch"), ("content-type", "application/json"))
 KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
     "Redis connections": (300, lambda at: at.redis(("get", "k"))),
@@ -155,6 +167,8 @@ KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
     "Watch/Watch": (2, lambda at: at.grpc("Watch/Watch", etcd_watches(names(500) + names(50, 4000)))),
     "JSON watches": (8, lambda at: at.gateway(b"watch", json_watches())),
     "JSON watches on HTTP/2": (8, lambda at: at.grpc("Watch/Watch", json_watches(), headers=JSON_WATCH)),
+    "WebSocket watches": (8, lambda at: at.websocket(websocket_watches())),
+    "incomplete WebSocket message": (40, lambda at: at.websocket(b"\x81\xfe\xff\xff" + bytes(60_000))),
     "Health/Watch": (10, lambda at: at.grpc("Health/Watch", *[framed(b"")] * 150)),
     "Lease/LeaseKeepAlive": (5, lambda at: at.grpc("Lease/LeaseKeepAlive", *[framed(b"")] * 150)),
     "Election/Observe": (1, lambda at: at.grpc("Election/Observe", *[encoded(pb.LeaderRequest(name=b"large"))] * 8)),
