@@ -178,6 +178,19 @@ groups:
             other nodes cannot reach it.
           runbook: "docs/failures.md#fastkvfollowerlags"
 
+      - alert: FastkvRepeatedSnapshots
+        expr: fastkv_snapshot_attempts > 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has begun {{ $value }} snapshots without catching up"
+          description: >-
+            The node does not count towards a majority, and may never catch up under this load.
+            What to do: read the cause in its /health. Slow the writes down until it has caught up, and check its
+            network and disk. If that recurs, raise raft.snapshot_log_bytes and free disk space on all nodes.
+          runbook: "docs/failures.md#fastkvrepeatedsnapshots"
+
       - alert: FastkvDiskFilling
         expr: >-
           fastkv_disk_free_bytes / fastkv_disk_bytes < 0.15

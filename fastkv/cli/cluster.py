@@ -263,7 +263,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
 @json_option
 @shard_scope(Scope.ONE)
 def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: bool) -> None:
-    """Show the state of every member, including those not in --endpoints.
+    """Show the state and the problems of every member, including those not in --endpoints.
 
     Exit status: 0 the cluster has a leader, 4 no leader.
 
@@ -305,7 +305,7 @@ def _cluster_view(endpoints: str, timeout_s: float) -> dict[str, Any]:
         else:
             state, term = own_state(result)
             own = {"id": result["local_node_id"], "address": endpoint, "state": state, "term": term}
-            nodes[endpoint] = {**own, **_versions(result)}
+            nodes[endpoint] = {**own, **_versions(result), "problems": result["health"]["problems"]}
     return {"leader": leader_among(results.values()), "nodes": list(nodes.values())}
 
 
@@ -331,6 +331,8 @@ def _show(view: dict[str, Any]) -> None:
     for node in view["nodes"]:
         if "error" in node:
             click.echo(f"{node['address']}: {node['error']}", err=True)
+        for problem in node.get("problems", ()):
+            click.echo(f"{node['id']}: {problem}")
     click.echo(f"leader: {view['leader'] or 'none'}")
     versions = {version for node in view["nodes"] if (version := node.get("cluster_protocol_version"))}
     if versions:

@@ -288,7 +288,9 @@ class RaftSettings:
         2 * MIB, "bytes", 4 * KIB, 256 * MIB, "The maximum snapshot data in flight to one node."
     )
     snapshot_timeout_ms: int = integer(
-        1000, "ms", 10, 600_000, "How long a node waits for snapshot data before it tries another member."
+        1000, "ms", 10, 600_000,
+        "How long a node waits for snapshot data before it asks again. It tries another member after 10 to 60 times "
+        "this, and is itself given up after 60 times.",
     )
     reads: str = setting(
         "read-index",

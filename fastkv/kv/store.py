@@ -231,6 +231,9 @@ class Store(Protocol):
         Concurrent calls are allowed; each caller must close the snapshot that it receives.
         """
 
+    def partial_snapshot(self) -> SnapshotInfo | None:
+        """Return the snapshot that `receive` would resume, or None."""
+
     def receive(self, info: SnapshotInfo) -> IncomingSnapshot:
         """Start or resume receiving a snapshot. Raises SnapshotRefused if this store cannot use it."""
 

@@ -87,7 +87,7 @@ class NodeParameters:
     snapshot_window_bytes: int
     """The maximum snapshot bytes that are requested but not yet received."""
     snapshot_timeout_ticks: int
-    """How long a snapshot fetch waits for a reply before it retries, and then tries another member."""
+    """How long a snapshot fetch waits for a reply before it retries. The other waits of a transfer are multiples."""
     member_update_ticks: int = 1
     """The interval at which a busy node checks for membership updates to propose."""
     loaded_ticks: int = 1
@@ -181,3 +181,7 @@ class PeerStatus:
     """Whether the peer is making progress with a long request; see `long_work`."""
     limits: tuple[int, ...] = ()
     """The `RequestLimits` of the peer's settings; empty if it runs an older release."""
+    catching_up: dict[str, int] = field(default_factory=dict)
+    """For each member that is catching up, how many milliseconds it may yet be silent; see `catch_up`."""
+    snapshot_attempts: int = 0
+    """The number of snapshots that the peer has begun to fetch since it last caught up."""

@@ -44,6 +44,7 @@ from fastkv.node.redis.command_leader import CommandLeader
 from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.node.replication.applier import Applier
+from fastkv.node.replication.catch_up import CatchUpTracker
 from fastkv.node.replication.disk_budget import DiskBudget
 from fastkv.node.replication.persistence import Persistence
 from fastkv.node.replication.raft_io import RaftReceiver, RaftSender
@@ -202,7 +203,10 @@ class Node:
         self._last_ticket = log.durable_ticket
         self._checkpoint_due = self._campaigns_first = False
         self._eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
-        self._snapshots = SnapshotServer(store, transport.send, parameters, self.mark_corrupt)
+        self._snapshots = SnapshotServer(
+            store, transport.send, parameters, self.mark_corrupt, machine.checkpointer.flush
+        )
+        self._catch_up = CatchUpTracker(parameters, raft)
         self._fetch = SnapshotFetcher(store, transport.send, parameters, self._fetched)
         self._installer = SnapshotInstaller(
             raft, machine, store, log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
@@ -287,9 +291,11 @@ class Node:
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
         self._readiness.update()
+        if self._fetch.attempts.count and self._readiness.check().is_caught_up:
+            self._fetch.attempts.caught_up()
         self._advance_bootstrap()
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
-        self._installer.trim(self.disk_budget.limit_bytes, awaits_follower=self._admission.awaits_follower(self.now))
+        self._trim_log()
         if raft.log.nbytes_in_memory > self.parameters.log_memory_bytes:
             raft.log.evict(raft.commit_index if raft.apply_paused else raft.applied_index)
         self._admission.update(self.now)
@@ -310,6 +316,12 @@ class Node:
         ):  # fmt: skip
             self._wake()
         self._sender.flush()
+
+    def _trim_log(self) -> None:
+        if self._catch_up.update(self.now):
+            self._gossip.broadcast_soon()
+        catch_up_bytes = self._admission.catch_up_limit_bytes(self.now, keeps_log=self._catch_up.keeps_log)
+        self._installer.trim(self.disk_budget.limit_bytes, catch_up_bytes)
 
     def durable(self) -> None:
         """Send the messages that waited for newly durable log writes. On a follower, that usually needs no pump."""
@@ -387,6 +399,7 @@ class Node:
         """Pass a message to Raft. Most heartbeats, and the replies that a quorum did not need, cause no pump."""
         if message.kind == BUSY:
             self._long_work.handle_busy(message.frm, self.parameters.tick_ms)
+            self._catch_up.handle_busy(message.frm, self.now)
         self._receiver.receive(message)
         self._sender.send_early()
         self._unapplied_bytes = 0
@@ -413,6 +426,7 @@ class Node:
         elif opcode == Opcode.PEER_STATUS:
             status = self._gossip.handle_status(node_id, body, self.now)
             self._one_way_links.handle_status(node_id, self.now)
+            self._catch_up.handle_status(status, self.now)
             if status.time is not None:
                 self.time.handle_status(node_id, status.time, status.clocks)
             self._long_work.handle_status(node_id, status, self.now)
@@ -776,6 +790,7 @@ class Node:
                 self.now, disks=self._members.disks, disk_state=state, time=time, clocks=clocks,
                 is_mostly_store=self.disk_budget.is_mostly_store, needs_pause=self._admission.needs_pause,
                 has_long_work=self._long_work.is_own, limits=tuple(self.machine.own_limits),
+                catching_up=self._catch_up.remaining_ms(self.now), snapshot_attempts=self._fetch.attempts.count,
             )  # fmt: skip
             if self.alarm != alarm:     # the state hashes differ
                 self._admission.update(self.now)

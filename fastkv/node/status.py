@@ -143,6 +143,10 @@ class NodeStatus:
     """Advice about each member whose ID another node may be using."""
     fetch_problem: str
     """The last error of the snapshot fetch in progress."""
+    snapshot_attempts: int = 0
+    """The number of snapshots that this node has begun to fetch since it last caught up."""
+    repeated_fetch_problem: str = ""
+    """Why that is more than one."""
     one_way_links: Mapping[str, str] = field(default_factory=dict)
     """Advice about each peer from which this node receives, but to which it cannot send."""
 
@@ -277,6 +281,8 @@ class StatusBuilder:
             refusal="" if raft.leader else self._members.refusal,
             identity_warnings=tuple(self._members.identity_warnings),
             fetch_problem=fetch.problem if fetch.active else "",
+            snapshot_attempts=fetch.attempts.count,
+            repeated_fetch_problem=fetch.attempts.problem,
             one_way_links=self._one_way_links.problems(now),
             readiness=self._readiness.check(),
         )

@@ -313,6 +313,7 @@ def handle_heartbeat_reply(raft: Raft, message: Message) -> None:
     if not progress.check_due:
         return
     progress.check_due = False
+    progress.has_replied_behind = not caught_up(state, message.frm)
     if progress.next <= raft.log.base_index:
         _needs_snapshot(raft, progress, message.frm)
     elif progress.state == PROBE or (progress.state == REPLICATE and progress.match < progress.next - 1):

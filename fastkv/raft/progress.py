@@ -21,8 +21,8 @@ class Progress:
     """The replication state of one follower during one leader's term."""
 
     __slots__ = (
-        "_inflight", "check_due", "inflight_bytes", "last_active_tick", "last_busy_tick", "match", "next", "probing",
-        "state",
+        "_inflight", "check_due", "has_replied_behind", "inflight_bytes", "last_active_tick", "last_busy_tick", "match",
+        "next", "probing", "state",
     )  # fmt: skip
 
     def __init__(self, next_index: int, now: int) -> None:
@@ -35,6 +35,8 @@ class Progress:
         """Whether a probe is in flight. No second one is sent."""
         self.check_due = False
         """Whether a heartbeat interval has passed since the last check for lost messages."""
+        self.has_replied_behind = False
+        """Whether the follower had not caught up at the last check, which takes a reply from it."""
         self.last_active_tick = now
         """The tick of the follower's last message. It starts at the current tick to give the follower time to reply."""
         self.last_busy_tick = now

@@ -271,6 +271,11 @@ class Raft:
             peer for peer in state.progress if leader.is_active(self, state, peer) and not leader.caught_up(state, peer)
         ]
 
+    def needs_no_backlog(self, peer: str) -> bool:
+        """Return whether this node leads, and `peer` has caught up or is not a member."""
+        state = self.leader_state
+        return state is not None and (peer not in state.progress or leader.caught_up(state, peer))
+
     def is_replicating(self, index: int) -> bool:
         """Return whether this node leads, and an active member has yet to acknowledge the entry at `index`."""
         state = self.leader_state

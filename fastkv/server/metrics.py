@@ -189,6 +189,7 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
     yield _gauge("snapshot_open", "Consistent views held open for scans.", node.views_open)
     installed = node.snapshots_installed
     yield _counter("snapshots_installed", "Raft snapshots installed on this node.", installed)
+    yield _gauge("snapshot_attempts", "Snapshot fetches begun since this node last caught up.", node.snapshot_attempts)
     yield _counter("snapshot_sent_bytes", "Bytes of snapshots sent to other nodes.", node.snapshot_bytes_sent)
     yield _counter("snapshot_received_bytes", "Bytes of snapshots received.", node.snapshot_bytes_received)
     yield _gauge("state_alarm", "1 while this node's state has diverged or is corrupt.", bool(node.alarm))

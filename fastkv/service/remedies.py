@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from fastkv.node.replication import snapshot_attempts
+
 
 class Remedy(StrEnum):
     """The next step. Backticks mark commands and settings."""
@@ -16,6 +18,7 @@ class Remedy(StrEnum):
     SHARD = "Run `fastkv shard status`. Restart the shard's nodes, or finish or cancel the split."
     DISK = "Delete keys and run `fastkv defrag`, or enlarge the disk. Never delete files in the data directory."
     SNAPSHOT = "Check this node's free disk space, and its network. It retries by itself."
+    REPEATED_SNAPSHOT = f"{snapshot_attempts.REMEDY}."
     ARCHIVE = "Make the archive's directory writable, or free space there, before the log fills this node's disk."
     POSTGRES = "Start PostgreSQL, or correct `storage.postgres`. The node reconnects by itself."
     QUOTA = "`fastkv inspect usage` shows what fills it. If it is a cache, give it an eviction policy."

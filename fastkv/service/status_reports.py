@@ -134,7 +134,7 @@ class StatusReports:
             "clock_skew_ms": node.clock_skew_ms,
             "engine": self._config.storage.engine,
             "refuses_writes": node.refuses_writes or bool(node.disk_problem or node.full_scopes),
-            "problems": [text for text, _ in self._problems(node)],
+            "problems": [_as_sentence(text, remedy) for text, remedy in self._problems(node)],
             "one_way_links": list(node.one_way_links),
             "snapshot": node.fetch_progress,
             **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),
@@ -150,6 +150,7 @@ class StatusReports:
             Remedy.SHARD: self._shards.problems(),
             Remedy.DISK: [node.disk_problem],
             Remedy.SNAPSHOT: [node.fetch_problem],
+            Remedy.REPEATED_SNAPSHOT: [node.repeated_fetch_problem],
             Remedy.ARCHIVE: [self._sources.archive.problem] if self._sources.archive is not None else [],
             Remedy.POSTGRES: [node.store_away],
             Remedy.QUOTA: quota_problems(node),
@@ -196,13 +197,14 @@ class StatusReports:
     def overview(self) -> dict[str, Any]:
         """Return the body of GET /cluster/overview; see `server.overview`."""
         console, node = self._config.console, self._node.status()
+        problems = [*self._problems(node), *_repeated_snapshots_of_peers(node)]
         return {
             "cluster": self._config.cluster.name,
             "version": __version__,
             "console_writes": console.enabled and console.writes,
             "health": self.health(),
             "space": describe_quotas(node),
-            "problems": [{"text": text, "remedy": remedy.value} for text, remedy in self._problems(node)],
+            "problems": [{"text": text, "remedy": remedy.value} for text, remedy in problems],
             "shards": self._shards.summarize(),
             **self._sources.overview(),
         }
@@ -219,6 +221,20 @@ def _clock_problem(node: NodeStatus) -> str:
     if node.time_known and node.unix_ms < EARLIEST_PLAUSIBLE_MS:
         return f"the cluster's time is in the year {time.gmtime(node.unix_ms // 1000).tm_year}: set the nodes' clocks"
     return ""
+
+
+def _as_sentence(text: str, remedy: Remedy) -> str:
+    """Return a problem for /health, which has no field for a remedy."""
+    return f"{text}. {remedy.value}" if remedy is Remedy.REPEATED_SNAPSHOT else text
+
+
+def _repeated_snapshots_of_peers(node: NodeStatus) -> list[tuple[str, Remedy]]:
+    """Describe the peers that fetch snapshots repeatedly. They are not ready, so a load balancer hides them."""
+    return [
+        (f"{peer} has begun to fetch {attempts} snapshots without catching up", Remedy.REPEATED_SNAPSHOT)
+        for peer, status in node.peers.items()
+        if (attempts := status.snapshot_attempts) > 1
+    ]
 
 
 def _inaccessible_databases(node: NodeStatus) -> str:

@@ -183,6 +183,14 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
         Quiet("5m", {on("fastkv_peer_round_trip_seconds", "n1", peer="n2"): "0.01 0.9 0.01 0.9 0.01 0.01 0.01"}),
     ],
+    "FastkvRepeatedSnapshots": [
+        Fires(
+            "5m",
+            {on("fastkv_snapshot_attempts", "n1"): "1 2 3+0x9"},
+            {"{instance=n1}": "n1 of fastkv has begun 3 snapshots without catching up"},
+        ),
+        Quiet("5m", {on("fastkv_snapshot_attempts", "n1"): "1+0x9"}),
+    ],
     "FastkvFollowerLags": [
         Fires(
             "5m",

@@ -75,6 +75,7 @@ PROMISED = {
     "connections_refused_total": "counter",
     "snapshot_open": "gauge",
     "snapshots_installed_total": "counter",
+    "snapshot_attempts": "gauge",
     "snapshot_sent_bytes_total": "counter",
     "snapshot_received_bytes_total": "counter",
     "state_alarm": "gauge",

@@ -182,6 +182,16 @@ class Lab(World):
         for machine in machines:
             self.start_machine(machine)
 
+    def add_member(self) -> Machine:
+        """Start a new machine, and wait until it is a member."""
+        machine = self.add_machine(self.new_id())
+        self.all.append(machine)
+        self._side[machine.node_id] = 0
+        request = {"do": "add", "id": machine.node_id, "raft": machine.address, "http": machine.address, "vote": True}
+        self.leader().process.admin(request, lambda *response: None)
+        self.wait(lambda: self.oracle.membership.get(machine.node_id) is not None, "the new member")
+        return machine
+
     def heal(self) -> None:
         """Start and reconnect all machines, and make the network reliable."""
         self.network.conditions = RELIABLE

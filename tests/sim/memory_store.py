@@ -232,6 +232,9 @@ class MemoryStore:
         info = SnapshotInfo(meta.applied_index, meta.applied_term, len(content), xxh3_64_intdigest(content), KIND)
         return MemorySnapshot(info, content)
 
+    def partial_snapshot(self) -> SnapshotInfo | None:
+        return self._disk.part and self._disk.part[0]
+
     def receive(self, info: SnapshotInfo) -> MemoryIncoming:
         if info.kind != KIND:
             raise SnapshotRefused(f"a snapshot of kind {info.kind!r} is of no use here")

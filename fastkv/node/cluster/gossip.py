@@ -68,6 +68,8 @@ class Gossip:
         needs_pause: bool = False,
         has_long_work: bool = False,
         limits: tuple[int, ...] = (),
+        catching_up: Mapping[str, int] | None = None,
+        snapshot_attempts: int = 0,
     ) -> None:
         """Send this node's status to all peers, and compare the state hashes."""
         raft = self._raft
@@ -94,6 +96,8 @@ class Gossip:
             "pause": needs_pause,
             "long_work": has_long_work,
             "limits": list(limits),
+            "catching_up": catching_up or {},
+            "snapshot_attempts": snapshot_attempts,
             "time": time,
             "clocks": None if clocks is None else list(clocks),
             "protocol": self._parameters.protocol_version,
@@ -135,6 +139,8 @@ class Gossip:
                 fields.get("pause") is True,
                 fields.get("long_work") is True,
                 _parse_limits(fields.get("limits")),
+                {str(peer): int(ms) for peer, ms in fields.get("catching_up", {}).items()},
+                int(fields.get("snapshot_attempts", 0)),
             )
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:

@@ -2,8 +2,8 @@
 
 Entries are deleted only once they are durable in the store. Entries that every member has are not needed; of the rest,
 `snapshot_log_bytes` are kept for lagging members. A member that needs older entries fetches a snapshot, and then the
-log after it. Until it has caught up, more log is kept, in proportion to the store's size. Otherwise a member whose
-fetch outlasts the retained log would fetch snapshots forever.
+log after it. Until it has caught up (see `catch_up`), more log is kept, in proportion to the store's size. Otherwise a
+member whose fetch outlasts the retained log would fetch snapshots forever.
 
 A snapshot is installed in three steps: the log durably restarts after it, the store is replaced, and Raft is notified.
 After a crash between the first two steps, the log starts after the store's applied index. The snapshot is still on
@@ -13,6 +13,7 @@ being replaced; the other nodes resend them.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 
 from fastkv.kv.state_machine import StateMachine
@@ -20,10 +21,12 @@ from fastkv.kv.store import SnapshotInfo, Store
 from fastkv.raft import LEADER, Membership, Raft
 from fastkv.storage.interfaces import LogStore
 
+logger = logging.getLogger(__name__)
+
 RESTART_SPACE_BYTES = 1 << 62
 """Larger than any segment, so that the free-space check covers the new segment in which the log restarts."""
 LAGGING_MEMBER_FACTOR = 4
-"""The factor by which log retention grows while an active member is catching up."""
+"""The factor by which log retention grows while a member is catching up."""
 STORE_FACTOR = 2
 """The minimum retention during a catch-up, in store sizes. Writes may thus be twice as fast as a snapshot transfer."""
 
@@ -84,9 +87,11 @@ class SnapshotInstaller:
         # The log may have caught up meanwhile. Committed entries are applied soon, possibly during the replacement.
         known = raft.applied_index if raft.restoring else raft.commit_index
         if snapshot.applied_index <= known or raft.role == LEADER:
+            logger.info("discarded the snapshot of entry %d: the log has caught up with it", snapshot.applied_index)
             self._snapshot = None
         elif self._log.has_space(RESTART_SPACE_BYTES):
             index, term = snapshot.applied_index, snapshot.applied_term
+            logger.info("installing the snapshot of entry %d", index)
             self._log_kept = raft.log.matches(index, term)
             self._ticket = self._log.restart(index, term)
 
@@ -96,10 +101,14 @@ class SnapshotInstaller:
         self._raft.restored(snapshot.applied_index, snapshot.applied_term, membership, log_kept=self._log_kept)
         self._snapshot = self._ticket = None
         self.count += 1
+        logger.info("installed the snapshot of entry %d", snapshot.applied_index)
         self._on_installed()
 
-    def trim(self, limit_bytes: int, *, awaits_follower: bool) -> None:
-        """Evict and compact the entries that no member needs. `limit_bytes` is what the disk can keep for them."""
+    def trim(self, limit_bytes: int, catch_up_limit_bytes: int) -> None:
+        """Evict and compact the entries that no member needs.
+
+        The disk can keep `limit_bytes` for absent members, and `catch_up_limit_bytes` for those that are catching up.
+        """
         if self.restarting:
             return
         raft, log, durable = self._raft, self._log, self._machine.checkpointer.stored_index
@@ -111,8 +120,9 @@ class SnapshotInstaller:
             return
         if raft.low_water < durable:
             kept = min(self._keep_bytes, limit_bytes)
-            if awaits_follower:       # on a short disk, the writers wait instead
-                kept = max(LAGGING_MEMBER_FACTOR * self._keep_bytes, STORE_FACTOR * self._store.bytes_on_disk)
+            if catch_up_limit_bytes:
+                wanted = max(LAGGING_MEMBER_FACTOR * self._keep_bytes, STORE_FACTOR * self._store.bytes_on_disk)
+                kept = min(wanted, catch_up_limit_bytes)
             durable = min(durable, max(raft.low_water, log.retention_index(kept)))
         if split is not None:       # for the standby
             durable = min(durable, max(split.index, log.retention_index(limit_bytes)))

@@ -2,19 +2,23 @@
 
 The node that needs a snapshot requests it chunk by chunk, so it controls the source, the rate and where to resume. The
 serving node only keeps the last requested snapshot open. The leader is tried last, because it is the busiest. A member
-that does not respond, or has no suitable snapshot, is skipped. The bytes received so far are kept as long as the same
-snapshot is available.
+that does not respond, or has no suitable snapshot, is skipped. No two members have the same snapshot, so once bytes
+have arrived, their source is given time to recover from a stall.
 """
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from fastkv._core.codes import Status
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, Store, StoreFull
 from fastkv.node.interfaces import NodeParameters
+from fastkv.node.replication.catch_up import SILENT_TIMEOUTS
+from fastkv.node.replication.snapshot_attempts import LOG_DELETED, SnapshotAttempts
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.peer import (
     SnapshotChunk,
@@ -26,31 +30,45 @@ from fastkv.wire.peer import (
     encode_snapshot_request,
 )
 
+log = logging.getLogger(__name__)
+
 Send = Callable[[str, bytes], bool]
+Flush = Callable[[Callable[[BaseException | None], None]], None]
 
 KEEP_OPEN_TIMEOUTS = 30
-"""How long a snapshot stays open after its last request, in multiples of `snapshot_timeout_ticks`."""
-
-
+"""How long a snapshot stays open after its last transfer, in multiples of `snapshot_timeout_ticks`."""
 FIRST_CHUNK_TIMEOUTS = 10
-"""How long a member may take to send the first chunk, in multiples of `snapshot_timeout_ticks`."""
+"""How long a member may take to send the first chunk, in the same unit."""
+MIN_STALL_TIMEOUTS = 10
+"""How long a source may stall, in the same unit. A longer transfer waits for as long as it has taken so far."""
 MIN_FULL_TIMEOUTS, MAX_FULL_TIMEOUTS = 8, 256
 """How long a snapshot may fail to fit the disk before a newer one is tried, in the same unit. It doubles each time."""
 
 
 class SnapshotServer:
-    """Serves this node's snapshots to its peers. `on_corrupt` is called if the store turns out to be corrupt."""
+    """Serves this node's snapshots to its peers.
+
+    `on_corrupt` is called if the store turns out to be corrupt. `flush` requests a checkpoint, and reports its end.
+    """
 
     def __init__(
-        self, store: Store, send: Send, parameters: NodeParameters, on_corrupt: Callable[[str], None] = lambda _: None
+        self,
+        store: Store,
+        send: Send,
+        parameters: NodeParameters,
+        on_corrupt: Callable[[str], None] = lambda _: None,
+        flush: Flush = lambda done: done(None),
     ) -> None:
         self._on_corrupt = on_corrupt
+        self._flush = flush
         self._store = store
         self._send = send
         self._chunk_bytes = parameters.snapshot_chunk_bytes
-        self._max_unused_ticks = KEEP_OPEN_TIMEOUTS * parameters.snapshot_timeout_ticks
+        self._timeout_ticks = parameters.snapshot_timeout_ticks
         self._snapshot: Snapshot | None = None
         self._waiting: dict[str, SnapshotRequest] = {}
+        self._has_all: dict[str, bool] = {}
+        """For each receiver of the open snapshot, whether it has been sent the last chunk."""
         self._creating = False
         self._unused_ticks = 0
         self.sent_bytes = 0
@@ -68,7 +86,8 @@ class SnapshotServer:
             self._waiting[node_id] = request        # only a node's latest request counts
             if not self._creating:
                 self._creating = True
-                self._store.snapshot(self._on_created)
+                # Other nodes may have deleted the log after an old checkpoint. If this one fails, that has to do.
+                self._flush(lambda error: self._store.snapshot(self._on_created))
 
     def _matches(self, info: SnapshotInfo, request: SnapshotRequest) -> bool:
         if request.index:
@@ -79,10 +98,13 @@ class SnapshotServer:
         self._creating = False
         if isinstance(error, DamagedStore):
             self._on_corrupt(str(error))
+        elif error is not None:
+            log.warning("cannot create a snapshot for %s: %s", " and ".join(self._waiting), error)
         waiting, self._waiting = self._waiting, {}
         if snapshot is not None:
             self.close()
             self._snapshot = snapshot
+            self._unused_ticks = 0
         for node_id, request in waiting.items():
             if snapshot is not None and self._matches(snapshot.info, request):
                 self._serve(node_id, snapshot, request)
@@ -103,16 +125,30 @@ class SnapshotServer:
         )
         if self._send(node_id, encode_snapshot_chunk(chunk)):
             self.sent_bytes += len(data)
+            self._note_sent(node_id, info, is_last=request.offset + len(data) == info.nbytes)
+
+    def _note_sent(self, node_id: str, info: SnapshotInfo, *, is_last: bool) -> None:
+        if node_id not in self._has_all:
+            self._has_all[node_id] = False
+            log.info("sending the snapshot of entry %d to %s: %d bytes", info.applied_index, node_id, info.nbytes)
+        if is_last and not self._has_all[node_id]:
+            self._has_all[node_id] = True
+            log.info("sent the snapshot of entry %d to %s", info.applied_index, node_id)
 
     def tick(self, passed: int = 1) -> None:
         """Advance the clock, and close a snapshot that is no longer requested."""
         self._unused_ticks += passed
-        if self._unused_ticks > self._max_unused_ticks:
+        timeouts = KEEP_OPEN_TIMEOUTS if all(self._has_all.values()) else SILENT_TIMEOUTS
+        if self._unused_ticks > timeouts * self._timeout_ticks:
             self.close()
 
     def close(self) -> None:
         """Close the snapshot."""
         if self._snapshot is not None:
+            if unfinished := " and ".join(node_id for node_id, has_all in self._has_all.items() if not has_all):
+                index = self._snapshot.info.applied_index
+                log.warning("closed the snapshot of entry %d before %s had fetched all of it", index, unfinished)
+            self._has_all.clear()
             self._snapshot.close()
             self._snapshot = None
 
@@ -133,17 +169,26 @@ class SnapshotFetcher:
         self._min_index = 0
         self._info: SnapshotInfo | None = None
         self._incoming: IncomingSnapshot | None = None
+        self._partial: SnapshotInfo | None = None
+        """A snapshot that an earlier process began to fetch, while this one looks for its source."""
+        self._lack_partial: set[str] = set()
+        """The sources that have replied that they do not have it."""
         self._requested_offset = 0
         self._out_of_order: dict[int, bytes | memoryview] = {}
         """Chunks that arrived ahead of an earlier one, by offset. They total at most one window."""
         self._silent_ticks = 0
-        self._retried = False
+        """Since the last chunk or retry."""
+        self._stalled_ticks = 0
+        """Since the last chunk."""
+        self._fetch_ticks = 0
+        """Since this snapshot was first requested."""
         self._finishing = False
         self._full_ticks, self._full_timeouts = 0, MIN_FULL_TIMEOUTS
         self._is_full = False
         self._newer_index = 0
         """The index that is preferred to `_min_index`, after a snapshot did not fit."""
         self.received_bytes = 0
+        self.attempts = SnapshotAttempts()
         self.problem = ""
         """A human-readable description of the last error; empty if there is none."""
 
@@ -165,16 +210,23 @@ class SnapshotFetcher:
             if set(sources) != set(self._sources):
                 self._replace_sources(sources)     # the leader or the members changed during the fetch
             return
+        if self._info is not None:
+            self.attempts.fail(LOG_DELETED)
         self.cancel()
         self._min_index = min_index
         self._sources = deque(sources)
+        partial = self._store.partial_snapshot()
+        self._partial = partial if partial is not None and partial.applied_index >= min_index else None
+        self._lack_partial.clear()
         self._restart_requests()
 
     def _replace_sources(self, sources: Sequence[str]) -> None:
         current, self._sources = self._sources[0], deque(sources)
         if current in sources:
             self._sources.rotate(-sources.index(current))
-        elif not self._finishing:
+        elif self._info is not None:        # a new member knows only the current leader
+            self._sources.appendleft(current)
+        else:
             self._restart_requests()
 
     def cancel(self) -> None:
@@ -185,9 +237,13 @@ class SnapshotFetcher:
         self._finishing = False
 
     def peer_lost(self, node_id: str) -> None:
-        """Switch to another source if the link to the current one broke."""
-        if self.active and node_id == self._sources[0] and not self._finishing:
+        """Handle a broken link: request what it has lost, or switch to another source if no transfer has begun."""
+        if not self.active or node_id != self._sources[0] or self._finishing:
+            return
+        if self._info is None or self._stalled_ticks >= self._max_stalled_ticks:
             self._next_source()
+        else:
+            self._restart_requests()
 
     def tick(self, passed: int = 1) -> None:
         """Advance the clock, and retry or skip a source that does not respond."""
@@ -197,11 +253,14 @@ class SnapshotFetcher:
 
     def _check_timeout(self) -> None:
         self._silent_ticks += 1
+        self._stalled_ticks += 1
+        self._fetch_ticks += 1
         self._full_ticks = self._full_ticks + 1 if self._is_full else 0
         if self._info is not None and self._full_ticks >= self._full_timeouts * self._timeout_ticks:
             # Data may have been deleted since. The source would keep this snapshot for as long as it is requested.
             self._is_full, self._newer_index = False, self._info.applied_index + 1
             self._full_timeouts = min(2 * self._full_timeouts, MAX_FULL_TIMEOUTS)
+            self.attempts.fail("the previous one did not fit this node's disk")
             self._reset()
             self._restart_requests()
         elif self._info is None:
@@ -211,11 +270,16 @@ class SnapshotFetcher:
             elif self._silent_ticks % self._timeout_ticks == 0:
                 self._request_first_chunk()
         elif self._silent_ticks >= self._timeout_ticks:
-            if self._retried:
+            if self._stalled_ticks >= self._max_stalled_ticks:
                 self._next_source()
             else:
-                self._retried = True        # a frame may be lost; another member's snapshot may differ
-                self._restart_requests()
+                self._restart_requests()        # a frame may be lost
+
+    @property
+    def _max_stalled_ticks(self) -> int:
+        """How long to wait for the source. If it is dead, that costs about as much time as starting over does."""
+        spent_ticks = self._fetch_ticks - self._stalled_ticks
+        return min(max(spent_ticks, MIN_STALL_TIMEOUTS * self._timeout_ticks), SILENT_TIMEOUTS * self._timeout_ticks)
 
     def handle_chunk(self, node_id: str, status: int, body: bytes) -> None:
         """Handle a chunk from the current source, and ignore others. Raise ValueError if it is malformed."""
@@ -225,9 +289,13 @@ class SnapshotFetcher:
         if chunk is None and self._newer_index:
             self._newer_index = 0
             self._restart_requests()
+        elif chunk is None and self._partial is not None:
+            self._lack_partial.add(node_id)
+            self._next_source()
         elif chunk is None:
             self.problem = f"{node_id} has no snapshot of entry {self._min_index} or later"
             if self._info is not None:
+                self.attempts.fail("the source of the previous one had stopped sending it")
                 self._reset()          # the source no longer has this snapshot, but may have a newer one
                 self._restart_requests()
             else:
@@ -250,6 +318,8 @@ class SnapshotFetcher:
 
     def _request_first_chunk(self) -> None:
         request = SnapshotRequest(max(self._min_index, self._newer_index), 0, 0, 0, self._chunk_bytes)
+        if self._partial is not None:
+            request = replace(request, index=self._partial.applied_index, checksum=self._partial.checksum)
         if not self._send(self._sources[0], encode_snapshot_request(request)):
             self._silent_ticks = FIRST_CHUNK_TIMEOUTS * self._timeout_ticks      # try the next source on the next tick
 
@@ -268,7 +338,9 @@ class SnapshotFetcher:
             self._requested_offset += nbytes
 
     def _next_source(self) -> None:
-        self._retried = False
+        is_late = self._fetch_ticks >= MIN_STALL_TIMEOUTS * self._timeout_ticks
+        if is_late or self._lack_partial.issuperset(self._sources):
+            self._partial = None
         self._sources.rotate(-1)
         self._restart_requests()
 
@@ -276,6 +348,7 @@ class SnapshotFetcher:
         if self._incoming is not None:
             self._incoming.close()
         self._info = self._incoming = None
+        self._fetch_ticks = 0
         self._out_of_order.clear()
 
     def _accept_chunk(self, node_id: str, chunk: SnapshotChunk) -> bool:
@@ -298,6 +371,8 @@ class SnapshotFetcher:
             self._handle_write_error(error)
             return False
         self._info = info
+        self._partial = None
+        self.attempts.begin(node_id, info, self._incoming.offset)
         self._requested_offset = self._incoming.offset
         if not self._requested_offset:
             self._requested_offset = len(chunk.data)    # this first chunk starts the snapshot
@@ -307,13 +382,15 @@ class SnapshotFetcher:
         info, incoming = self._info, self._incoming
         assert info is not None
         assert incoming is not None
+        self._stalled_ticks = 0
         if incoming.offset <= chunk.offset < self._requested_offset and chunk.data:
             self._out_of_order[chunk.offset] = chunk.data
         try:
             while data := self._out_of_order.pop(incoming.offset, b""):
                 incoming.write(data)
                 self.received_bytes += len(data)
-                self._silent_ticks, self._retried, self._is_full = 0, False, False
+                self._silent_ticks = 0
+                self._is_full = False
         except OSError as error:
             self._handle_write_error(error)
             return
@@ -341,6 +418,7 @@ class SnapshotFetcher:
             return                      # the fetch was cancelled meanwhile
         self._finishing = False
         if error is None:
+            log.info("fetched and verified the snapshot of entry %d from %s", info.applied_index, self._sources[0])
             self.problem, self._full_timeouts = "", MIN_FULL_TIMEOUTS
             self.cancel()
             self._on_ready(info)
@@ -350,6 +428,7 @@ class SnapshotFetcher:
         if isinstance(error, StoreFull):
             self._silent_ticks = 0      # `tick` retries later; the received bytes are kept
         elif isinstance(error, SnapshotRefused):
+            self.attempts.fail(f"the previous one was invalid ({error})")
             self._next_source()
         else:
             raise error

@@ -114,12 +114,21 @@ class AdmissionControl:
         self._limit_growth(max(own_state, self._cluster_state(now)))
 
     def awaits_follower(self, now: int) -> bool:
-        """Return whether this leader keeps its log for a member that is catching up.
+        """Return whether this leader keeps its log for an active member that is catching up, even on a short disk.
 
         It does not for a member with a full disk, which may be unable to catch up until more data is deleted.
         """
         statuses = [self._gossip.status_of(peer, now) for peer in self._raft.lagging_followers]
         return not self.disk_full and any(status is None or status.disk_state < FULL for status in statuses)
+
+    def catch_up_limit_bytes(self, now: int, *, keeps_log: bool) -> int:
+        """Return how much log the disk may keep for members that are catching up, if `keeps_log` says that any is."""
+        if self.awaits_follower(now):
+            return sys.maxsize      # on a short disk, the writers wait instead
+        if not keeps_log or self.disk_full:
+            return 0
+        # The member may be dead, or this node may never lead. Neither is worth delaying the writers.
+        return self._budget.limit_bytes if self.disk_state else sys.maxsize
 
     def _has_backlog(self, now: int) -> bool:
         """Return whether work is in progress that will shorten the log."""

@@ -169,6 +169,16 @@ def read_key_counts(path: Path) -> bytes | None:
             return transaction.get(KEY_COUNTS_KEY)
 
 
+def read_partial_info(store: Path) -> SnapshotInfo | None:
+    """Return the snapshot of which `store.part` has the beginning, or None."""
+    try:
+        info = SnapshotInfo(**json.loads((store.with_name("store.part") / INFO_FILE).read_bytes()))
+    except (FileNotFoundError, TypeError, ValueError):      # the file is not synced, so a crash can tear it
+        return None
+    numbers = (info.applied_index, info.checksum)
+    return info if all(isinstance(number, int) and 0 <= number < 1 << 64 for number in numbers) else None
+
+
 class LmdbIncomingSnapshot:
     """A snapshot being received. Only `finish` is slow. The transfer can resume after a disconnect or a restart."""
 

@@ -68,6 +68,7 @@ from fastkv.storage.lmdb.snapshot import (
     LmdbSnapshot,
     complete_install,
     make_snapshot,
+    read_partial_info,
     reserve_lock_file,
 )
 from fastkv.storage.lmdb.verify import attach_search, measure_keys, read_leased_keys
@@ -615,6 +616,10 @@ class LmdbStore:
         it earlier if it needs the space.
         """
         self._streams.begin(self._environment, Trees(self.data, self._extended, self._sessions_db), done)
+
+    def partial_snapshot(self) -> SnapshotInfo | None:
+        """Return the snapshot that `receive` would resume, or None."""
+        return read_partial_info(self._path)
 
     def receive(self, info: SnapshotInfo) -> LmdbIncomingSnapshot:
         """Start or resume receiving another node's snapshot; see `kv.store.Store`."""

@@ -11,7 +11,8 @@ import pytest
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
-from fastkv.node.replication.snapshots import FIRST_CHUNK_TIMEOUTS, SnapshotFetcher, SnapshotServer
+from fastkv.node.replication.catch_up import SILENT_TIMEOUTS
+from fastkv.node.replication.snapshots import FIRST_CHUNK_TIMEOUTS, MIN_STALL_TIMEOUTS, SnapshotFetcher, SnapshotServer
 from fastkv.wire.peer import decode_snapshot_chunk, decode_snapshot_request
 from tests.node.transfers import CHUNK_BYTES, TIMEOUT_TICKS, parameters
 from tests.sim.memory_store import MemoryIncoming, MemoryStore, StoredState
@@ -159,16 +160,57 @@ def test_a_lost_frame_is_requested_again_from_the_same_node() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "c", ["b"])
     links.arrive(2)
-    links.frames.clear()
-    for _ in range(TIMEOUT_TICKS):
-        links.fetch.tick()
-    assert [to for to, _ in links.asked()] == ["b"] * 3, "another's would be another copy"
+    for _ in range(MIN_STALL_TIMEOUTS - 1):
+        links.frames.clear()
+        links.fetch.tick(TIMEOUT_TICKS)
+        assert [to for to, _ in links.asked()] == ["b"] * 3, "another's would be another copy"
     links.frames.clear()
     for _ in range(TIMEOUT_TICKS):
         links.fetch.tick()
     assert {to for to, _ in links.asked()} == {"c"}
     links.run()
     assert links.installed() == 7
+
+
+def test_a_long_transfer_waits_longer_for_its_source() -> None:
+    links = Links(b=7, c=9)
+    links.fetch.start(5, "c", ["b"])
+    links.arrive(2)
+    for _ in range(3):
+        links.frames.clear()
+        links.fetch.tick(MIN_STALL_TIMEOUTS // 2 * TIMEOUT_TICKS)
+        links.arrive(len(links.frames) + 1)
+    links.frames.clear()
+    links.fetch.peer_lost("b")
+    links.fetch.tick((MIN_STALL_TIMEOUTS + 1) * TIMEOUT_TICKS)
+    links.run()
+    assert (links.installed(), links.fetch.attempts.count) == (7, 1)
+
+
+@pytest.mark.parametrize(("source_restarts", "installed"), [(False, 7), (True, 9)])
+def test_a_restarted_node_looks_for_the_source_of_its_partial_snapshot(source_restarts: bool, installed: int) -> None:
+    links = Links(b=9, c=7)
+    links.fetch.start(5, "c", [])
+    links.arrive(5)
+    links.frames.clear()
+    links.restart()
+    if source_restarts:
+        links.servers["c"].close()
+    links.fetch.start(5, "c", ["b"])
+    links.run()
+    assert links.installed() == installed
+
+
+def test_a_second_snapshot_is_a_problem_until_the_node_has_caught_up() -> None:
+    links = Links(b=7, c=9)
+    links.fetch.start(5, "c", ["b"])
+    links.run()
+    assert (links.fetch.attempts.count, links.fetch.attempts.problem) == (1, "")
+    links.fetch.start(8, "c", ["b"])
+    links.run()
+    assert "2 snapshots without catching up: the leader had deleted the log" in links.fetch.attempts.problem
+    links.fetch.attempts.caught_up()
+    assert (links.fetch.attempts.count, links.fetch.attempts.problem) == (0, "")
 
 
 def test_a_lost_first_request_is_retried_at_the_same_node_and_is_idempotent() -> None:
@@ -227,6 +269,7 @@ def test_a_snapshot_gone_at_its_source_is_fetched_from_the_next() -> None:
     links.servers["b"] = SnapshotServer(links.stores["b"], links._sender("b"), parameters())
     links.run()
     assert links.installed() == 9
+    assert "had stopped sending it" in links.fetch.attempts.problem
 
 
 def test_a_fetch_is_replaced_if_a_newer_snapshot_is_needed() -> None:
@@ -240,7 +283,7 @@ def test_a_fetch_is_replaced_if_a_newer_snapshot_is_needed() -> None:
     assert (links.installed(), len(links.ready)) == (12, 1)
 
 
-def test_a_repeated_request_changes_nothing_and_a_new_leader_only_the_source() -> None:
+def test_a_repeated_request_changes_nothing_and_neither_does_a_new_leader() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "b", ["c"])
     links.arrive(2)
@@ -249,8 +292,9 @@ def test_a_repeated_request_changes_nothing_and_a_new_leader_only_the_source() -
     links.fetch.start(5, "c", ["b"])
     assert links.asked() == before
     links.frames.clear()
-    links.fetch.start(6, "b", [])         # c is a member no more
-    assert links.asked()[0] == ("b", CHUNK_BYTES)
+    links.fetch.start(6, "b", [])         # a new member knows only the leader
+    links.fetch.tick(TIMEOUT_TICKS)
+    assert links.asked()[0] == ("c", CHUNK_BYTES)
 
 
 def test_bytes_corrupted_in_transit_close_the_link() -> None:
@@ -352,6 +396,20 @@ def test_a_cancelled_fetch_keeps_its_data_for_later() -> None:
 # -- the side that serves ----------------------------------------------------------------------------------------------
 
 
+def test_a_snapshot_begins_with_a_checkpoint() -> None:
+    links = Links(b=7)
+    store = links.stores["b"]
+
+    def flush(done: Callable[[BaseException | None], None]) -> None:
+        store.checkpoint(Changes(list), StoreMeta(9, 1), done)
+        store.complete()
+
+    links.servers["b"] = SnapshotServer(store, links._sender("b"), parameters(), flush=flush)
+    links.fetch.start(5, "b", [])
+    links.run()
+    assert links.installed() == 9
+
+
 def test_a_snapshot_is_created_once_for_all_receivers_and_released_when_unused() -> None:
     made: list[str] = []
     store = store_at(7)
@@ -365,7 +423,6 @@ def test_a_snapshot_is_created_once_for_all_receivers_and_released_when_unused()
     assert len(store.jobs) == 1
     store.step()
     assert sorted(made) == ["x", "y"]
-    for _ in range(31 * TIMEOUT_TICKS):
-        server.tick()
+    server.tick(SILENT_TIMEOUTS * TIMEOUT_TICKS + 1)
     server.handle_request("x", body)
     assert len(store.jobs) == 1, "another one"
