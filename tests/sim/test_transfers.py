@@ -8,10 +8,11 @@ import pytest
 
 from fastkv.node.replication import catch_up, snapshots
 from fastkv.node.replication.catch_up import CatchUpTracker
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher
 from tests.sim.memory_store import MemoryStore
 from tests.sim.oracle import Violation
-from tests.sim.transfers import STALLS, STORE_KEYS, VALUE_BYTES, CatchUp
+from tests.sim.transfers import STALLS, STORE_KEYS, VALUE_BYTES, CatchUp, StalledSplit
 
 CLUSTERS = {"three nodes": {}, "a new member": {"joins": True}, "five nodes": {"nodes": 5}}
 
@@ -100,3 +101,19 @@ def test_the_log_is_not_kept_for_long_for_a_member_that_dies_during_its_transfer
     assert longest_log_bytes() > store_bytes
     lab.pass_time(snapshots.SILENT_TIMEOUTS)
     assert longest_log_bytes() < store_bytes / 10
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
+def test_one_standby_is_enough(seed):
+    StalledSplit(seed).check()
+
+
+@pytest.mark.long
+@pytest.mark.interpreted
+def test_a_source_that_keeps_no_log_for_its_standby_is_caught():
+    def trim(self, limit_bytes, catch_up_limit_bytes, trim=SnapshotInstaller.trim):
+        trim(self, 1, catch_up_limit_bytes)
+
+    with mock.patch.object(SnapshotInstaller, "trim", trim), pytest.raises(Violation, match="started over"):
+        [StalledSplit(seed).check() for seed in range(6)]

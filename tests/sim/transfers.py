@@ -9,6 +9,7 @@ from tests.sim.events import MS
 from tests.sim.lab import ORDERLY, SNAPSHOTS, Lab
 from tests.sim.machine import Machine
 from tests.sim.oracle import Violation
+from tests.sim.shards import Deployment
 
 STALL_ELECTIONS = (1.5, 4)
 """The shortest and the longest stall."""
@@ -164,3 +165,29 @@ STALLS: dict[str, Stall] = {
     "a node restarts and is elected": _elect_a_restarted_node,
     "the installation is paused": _pause_the_installation,
 }
+
+
+class StalledSplit(Deployment):
+    """A split during which the standby is paused, and each cluster loses its leader for a while."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, faults=False, cancels=0, rivals=0, **SNAPSHOTS | {"checkpoint_age_ticks": 10})
+
+    def check(self) -> None:
+        """Raise Violation unless the first standby takes the slots over."""
+        if self.run(attempts=1).outcomes != ["done"]:
+            raise Violation(f"seed {self.seed}: the split must be started over: it was {self.outcomes[0]}")
+
+    def _restore(self, source, begun):
+        standby = super()._restore(source, begun)
+        self._pause(*standby.endpoints)
+        for world in (source, standby):
+            self._pause(self._until(world.leader, "a leader"))
+        return standby
+
+    def _pause(self, *machines: Machine) -> None:
+        for machine in machines:
+            machine.process.pause()
+        self.events.run(self.events.now + round(self.events.rng.uniform(*STALL_ELECTIONS) * self.plan.election_us))
+        for machine in machines:
+            machine.process.resume()
