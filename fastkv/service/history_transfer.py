@@ -23,6 +23,8 @@ PART_BYTES = 1 << 20
 RETRY_S = 0.1
 PATIENCE_S = 10.0
 """How long to wait for a peer that has not replied or not yet applied the revision."""
+MAX_COUNTED_S = 2.0
+"""One attempt uses up no more of the patience than this, because this node may have been paused."""
 
 
 class _NotNow(Exception):
@@ -36,6 +38,8 @@ class HistoryTransfer:
         self._node, self._files, self._peers = node, files, peers
         self._history, self._table = self._node.machine.history, node.ingress.table
         self._task: asyncio.Task[None] | None = None
+        self._source = ""
+        """The peer that has last sent history. It may be the only one that has the rest."""
         peers.handlers[ReadHistory] = self._serve
         if files is not None:
             files.on_gap = self.start
@@ -63,19 +67,22 @@ class HistoryTransfer:
 
     async def _fill(self, files: HistoryFiles) -> None:
         loop, began_with = asyncio.get_running_loop(), files.oldest
-        deadline = loop.time() + PATIENCE_S
+        waited_s = 0.0
+        self._source = ""
         try:
             # Not in `start`: a new member learns its peers only at the end of the snapshot's installation.
-            while self._wants_more(files) and self._count_peers() > 0 and loop.time() < deadline:
+            while self._wants_more(files) and self._count_peers() > 0 and waited_s < PATIENCE_S:
+                began_s = loop.time()
                 try:
                     if not await self._fetch_from_any(files):
                         break
                 except _NotNow:
                     await asyncio.sleep(RETRY_S)
+                    waited_s += min(loop.time() - began_s, MAX_COUNTED_S)
                     if not self._node.leader:       # the nodes that have the changes may be unreachable
-                        deadline = loop.time() + PATIENCE_S
+                        waited_s = 0.0
                 else:
-                    deadline = loop.time() + PATIENCE_S
+                    waited_s = 0.0
                     self._history.wake()
         finally:
             if self._task is asyncio.current_task():
@@ -83,18 +90,23 @@ class HistoryTransfer:
                 self.stop()
         if files.oldest < began_with:
             log.info("copied the history of revisions %d to %d from other nodes", files.oldest + 1, began_with)
+        if waited_s >= PATIENCE_S:
+            log.warning("timed out copying the history up to revision %d; a restart tries again", files.oldest)
 
     async def _fetch_from_any(self, files: HistoryFiles) -> bool:
         """Fetch one segment, and return whether there was one to keep. Raise _NotNow if that is not known yet."""
         leader, linked = self._node.leader, self._peers.linked
         # A node that has a leader has had time to connect to every member that is up.
         is_known = bool(leader) and len(linked) >= (self._count_peers() + 1) // 2
-        for peer in sorted(linked, key=lambda peer: peer == leader):
+        if self._source and self._source not in linked:
+            is_known = False
+        for peer in sorted(linked, key=lambda peer: (peer != self._source, peer == leader)):
             try:
                 if await self._fetch(files, peer):
                     return True
             except _NotNow:
-                is_known = is_known and not self._peers.is_responsive(peer)
+                if peer == self._source or self._peers.is_responsive(peer):
+                    is_known = False
         if not is_known:
             raise _NotNow
         return False
@@ -104,6 +116,7 @@ class HistoryTransfer:
         first = await self._request_part(peer, revision, 0)
         if first is None or first.after >= revision or not files.has_room_for(first.total_bytes, first.age_s):
             return False
+        self._source = peer
         parts, offset = [first.data], len(first.data)
         while offset < first.total_bytes:
             part = await self._request_part(peer, revision, offset)

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -87,7 +87,8 @@ class Server:
         first = (self._directory / "data" / "postmaster.pid").read_text().split()[0]
         others = Path(f"/proc/{first}/task/{first}/children").read_text().split()
         for process in (first, *others):
-            os.kill(int(process), number)
+            with suppress(ProcessLookupError):      # the session has just ended
+                os.kill(int(process), number)
 
     @property
     def dsn(self) -> str:
