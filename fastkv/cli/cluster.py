@@ -305,7 +305,8 @@ def _cluster_view(endpoints: str, timeout_s: float) -> dict[str, Any]:
         else:
             state, term = own_state(result)
             own = {"id": result["local_node_id"], "address": endpoint, "state": state, "term": term}
-            nodes[endpoint] = {**own, **_versions(result), "problems": result["health"]["problems"]}
+            problems = result.get("health", {}).get("problems", [])
+            nodes[endpoint] = {**own, **_versions(result), "problems": problems}
     return {"leader": leader_among(results.values()), "nodes": list(nodes.values())}
 
 
