@@ -189,6 +189,7 @@ class Session:
         """Free the state of a closed connection after its last command, without waiting for a garbage collection."""
         if not self.is_open and not self.command.memory_bytes:
             self.reset_transaction()
+            self.info.name = self.info.library = self.info.library_version = b""
 
     @property
     def is_open(self) -> bool:
