@@ -82,14 +82,14 @@ def test_an_element_is_edited_unless_it_has_changed(cluster, page, call, tmp_pat
     choose(page, "found:hash")
     page.until_text("#value tbody", "old")
     page.click("#value .link")
-    page.fill("#editor [name=value]", r"new\x00")
+    page.fill("#editor [name=value]", "new")
     call("HSET", "found:hash", b"\xff\\\r\n", "another")
     page.click("#editor [data-role=Save]")
     page.until_text("#editor", "the element has changed")
     page.screenshot(tmp_path / "editor.png")
     call("HSET", "found:hash", b"\xff\\\r\n", "old")
     finish("Save")
-    assert call("HGETALL", "found:hash") == [b"\xff\\\r\n", b"new\0"]
+    assert call("HGETALL", "found:hash") == [b"\xff\\\r\n", b"new"]
     page.until_text("#value tbody", "new")
     page.on("#value [data-role=Add]", "e.click()")
     page.fill("#editor [name=field]", "added")

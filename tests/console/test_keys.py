@@ -163,6 +163,7 @@ def test_editing_creating_and_deleting(cluster: Cluster, page: Page) -> None:
     assert 0 < node.request("GET", "/kv/edit/one")[1]["ttl"] <= 1000, "it ends when it would have ended"
     # A new key, with a name that is no text.
     page.click("#new-key")
+    page.click("[data-role=encoded-key]")
     page.fill("#new-name", r"edit/\xfftwo")
     page.fill("#edited", "made here")
     page.click("#value button[type=submit]")

@@ -37,12 +37,25 @@ export function textOf(bytes) {
   }
 }
 
+/** Return whether a textarea preserves these bytes. It does not preserve carriage returns. */
+export const isPlain = (bytes) => textOf(bytes) !== null && !/[\r\0]/.test(textOf(bytes));
+
+/** Return the first `count` bytes, or up to three fewer if that avoids splitting a character. */
+export function startOfText(bytes, count) {
+  const part = bytes.subarray(0, count);
+  if (part.length === bytes.length) return part;
+  return [0, 1, 2, 3].map((less) => part.subarray(0, count - less)).find((start) => textOf(start) !== null) ?? part;
+}
+
 const ESCAPES = { '\\': '\\\\', '\n': '\\n', '\r': '\\r', '\t': '\\t' };
 // Characters that are escaped because they are invisible or would reorder the surrounding text.
 const INVISIBLE = /[\\\p{Cc}\p{Cf}\p{Co}\p{Cn}\p{Zl}\p{Zp}]/gu;
 
 const escapeText = (text) => text.replace(INVISIBLE, (c) => ESCAPES[c] ?? [...utf8.encode(c)].map(hexEscape).join(''));
 const hexEscape = (byte) => `\\x${byte.toString(16).padStart(2, '0')}`;
+
+/** Return whether all of a text can be seen without escapes. A line break at its end cannot. */
+export const isVisible = (text) => text.replace(/\\|\n(?!$)/g, '').search(INVISIBLE) < 0;
 
 /** Format a key as text, with `\xNN` for unprintable bytes. `parseKey` is the inverse. */
 export function showKey(bytes) {

@@ -3,7 +3,8 @@
 // A write applies only if the element is still as it was shown, so other clients may keep changing the collection.
 
 import { ApiError, editElement } from './api.js';
-import { bytesOf, parseKey, showKey, toBase64 } from './bytes.js';
+import { bytesOf, showKey, toBase64 } from './bytes.js';
+import { BASE64, BytesInput } from './bytes_input.js';
 import { $, el, rescueFocus, setText } from './dom.js';
 
 const INPUTS = {
@@ -13,13 +14,19 @@ const INPUTS = {
 /** Open the dialog for an element as the node has listed it, or for a new one if `item` is undefined. */
 export function openEditor(db, key, type, item, onWritten) {
   const isFixed = item && type === 'stream';
-  const inputs = (isFixed ? [] : INPUTS[type]).map((name) => el('textarea', {
-    name, rows: name === 'value' ? 4 : 1, spellcheck: 'false',
-  }, item && (name === 'score' ? item.score : showKey(bytesOf(item, name)))));
   const note = el('p', { class: 'note', role: 'status' },
-    isFixed ? `The entry ${item.id} can be removed, but not changed.` : '\\xNN enters a byte, and \\\\ a backslash.');
-  const typed = () => Object.fromEntries(
-    inputs.map(({ name, value }) => [`${name}_base64`, toBase64(parseKey(name === 'score' ? value.trim() : value))]));
+    isFixed ? `The entry ${item.id} can be removed, but not changed.` : '');
+  const showError = (text) => {
+    note.classList.add('bad');
+    setText(note, text);
+  };
+  const inputs = (isFixed ? [] : INPUTS[type]).map((name) => createInput(name, item, showError));
+
+  function save() {
+    const typed = inputs.map(({ name, read }) => [name, read()]);
+    if (typed.some(([, bytes]) => !bytes)) return;
+    send(Object.fromEntries(typed.map(([name, bytes]) => [`${name}_base64`, toBase64(bytes)])));
+  }
 
   async function send(add) {
     const focused = document.activeElement;
@@ -30,8 +37,7 @@ export function openEditor(db, key, type, item, onWritten) {
       onWritten();
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      note.classList.add('bad');
-      setText(note, error.message + (error.isUnknown ? ' The change may or may not have been applied.' : ''));
+      showError(error.message + (error.isUnknown ? ' The change may or may not have been applied.' : ''));
     } finally {
       form.inert = false;
       rescueFocus(focused);
@@ -40,11 +46,23 @@ export function openEditor(db, key, type, item, onWritten) {
 
   const button = (name, click, tone) => el('button', { type: 'button', 'data-role': name, class: tone, click }, name);
   const form = el('div', { class: 'editor' },
-    el('h3', { class: 'key' }, showKey(key)), ...inputs.map((input) => el('label', {}, input.name, input)), note,
+    el('h3', { class: 'key' }, showKey(key)), ...inputs.flatMap(({ parts }) => parts), note,
     el('div', { class: 'actions' },
       button('Cancel', () => $('editor').close()), item && button('Remove', () => send(), 'danger'),
-      isFixed ? null : button('Save', () => send(typed()))));
+      isFixed ? null : button('Save', save)));
   $('editor').replaceChildren(form);
   $('editor').onclose = () => rescueFocus($('value'));      // the element's row may have been redrawn
   $('editor').showModal();
+}
+
+/** Create the `parts` of the form for one cell, and a function to `read` its bytes. */
+function createInput(name, item, showError) {
+  const area = el('textarea', { name, rows: name === 'value' ? 4 : 1, spellcheck: 'false' });
+  const label = el('label', {}, name, area);
+  if (name === 'score') {
+    area.value = item?.score ?? '';
+    return { name, parts: [label], read: () => new TextEncoder().encode(area.value.trim()) };
+  }
+  const input = new BytesInput(area, bytesOf(item ?? {}, name), BASE64, showError);
+  return { name, parts: [label, input.toggle], read: () => input.read() };
 }

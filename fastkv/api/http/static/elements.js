@@ -1,7 +1,7 @@
 // The elements of a Redis collection, as a table with one page at a time.
 
 import { elements, groups } from './api.js';
-import { bytesOf, showKey } from './bytes.js';
+import { bytesOf, isVisible, showKey, startOfText, textOf } from './bytes.js';
 import { el, formatBytes, formatDateTime, formatDuration, formatInt, plural, tableOf } from './dom.js';
 import { openEditor } from './element_editor.js';
 import { formatJson } from './json.js';
@@ -192,20 +192,23 @@ export class ElementTable {
   }
 }
 
-/** Format one column of an element: as JSON, or with the escapes of keys. */
+/** Format one column of an element: as JSON, as it is, or marked and with the escapes of keys. */
 function cell(item, name) {
   if (name === 'id' && /^\d{13}-/.test(item.id)) {
     return el('span', {}, item.id, el('small', {}, formatDateTime(parseInt(item.id, 10))));
   }
   if (['position', 'score', 'id'].includes(name)) return String(item[name]);
   if (name === 'fields') {
-    const lines = item.fields.slice(0, SHOWN_FIELDS).map((pair) => `${cell(pair, 'field')}: ${cell(pair, 'value')}`);
-    if (item.fields.length > SHOWN_FIELDS) lines.push(`… (${formatInt(item.fields.length)} fields)`);
-    return lines.join('\n');
+    const lines = item.fields.slice(0, SHOWN_FIELDS).map((pair) => [cell(pair, 'field'), ': ', cell(pair, 'value')]);
+    if (item.fields.length > SHOWN_FIELDS) lines.push([`… (${formatInt(item.fields.length)} fields)`]);
+    return el('span', {}, ...lines.flatMap((line) => ['\n', ...line]).slice(1));
   }
   const bytes = bytesOf(item, name);
   const json = formatsJson && bytes.length <= JSON_BYTES && formatJson(bytes);
   if (json) return json;
-  const text = showKey(bytes.subarray(0, SHOWN_BYTES));
-  return bytes.length > SHOWN_BYTES ? `${text}… (${formatBytes(bytes.length)})` : text;
+  const shown = startOfText(bytes, SHOWN_BYTES);
+  const rest = shown.length < bytes.length ? `… (${formatBytes(bytes.length)})` : '';
+  const text = textOf(shown);
+  if (text !== null && isVisible(text + rest)) return text + rest;
+  return el('span', { class: 'escaped' }, showKey(shown) + rest);
 }

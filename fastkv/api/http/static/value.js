@@ -7,8 +7,10 @@
 
 import { ApiError, get, newIdempotencyKey, put, remove } from './api.js';
 import {
-  abbreviate, bytesOf, compare, fromBase64, hexDump, isAddressable, parseKey, showKey, showPrefix, textOf, toBase64,
+  abbreviate, bytesOf, compare, fromBase64, hexDump, isAddressable, isPlain, showKey, showPrefix, startOfText, textOf,
+  toBase64,
 } from './bytes.js';
+import { BytesInput, ESCAPES } from './bytes_input.js';
 import { consoleOf, shardOf } from './cluster.js';
 import { $, el, formatBytes, formatDateTime, formatInt, rescueFocus, setText } from './dom.js';
 import { ElementTable } from './elements.js';
@@ -17,9 +19,6 @@ import { hrefOf } from './route.js';
 
 const SHOWN_BYTES = 65_536;
 const VIEWS = { JSON: formatJson, Text: textOf, Hex: hexDump, Base64: toBase64 };
-
-/** Return whether a textarea preserves these bytes. It does not preserve carriage returns. */
-const isPlain = (bytes) => textOf(bytes) !== null && !/[\r\0]/.test(textOf(bytes));
 
 export class ValuePane {
   #host = $('value');
@@ -241,11 +240,12 @@ export class ValuePane {
   /** Open the form for a new key. */
   create(prefix) {
     this.#key = this.#shown = null;
-    const name = el('input', { id: 'new-name', autocomplete: 'off', spellcheck: 'false', required: true });
-    name.value = showKey(prefix);
+    const name = el('input', { id: 'new-name', name: 'key', autocomplete: 'off', spellcheck: 'false', required: true });
+    const input = new BytesInput(name, prefix, ESCAPES, (text) => this.#note('bad', text));
     name.addEventListener('input', () => this.#clearConflict());
     const blank = { bytes: new Uint8Array(), etag: null, expiry: {} };
-    this.#openForm('New key', [el('label', { for: 'new-name' }, 'Key'), name], blank, () => parseKey(name.value));
+    const fields = [el('label', { for: 'new-name' }, 'Key'), name, input.toggle];
+    this.#openForm('New key', fields, blank, () => input.read() ?? new Uint8Array());
     name.focus();
   }
 
@@ -445,9 +445,4 @@ function expiryParams({ at, lease }) {
 
 const overwriteButton = () => el('button', { type: 'button', 'data-role': 'over', hidden: true });
 
-/** Truncate a value for display. For text, drop up to three more bytes to avoid splitting a character. */
-function truncate(bytes, view) {
-  const part = bytes.subarray(0, SHOWN_BYTES);
-  if (view !== 'Text' || part.length === bytes.length) return part;
-  return [0, 1, 2, 3].map((less) => part.subarray(0, part.length - less)).find((visible) => textOf(visible) !== null);
-}
+const truncate = (bytes, view) => (view === 'Text' ? startOfText(bytes, SHOWN_BYTES) : bytes.subarray(0, SHOWN_BYTES));
