@@ -124,6 +124,11 @@ class MemoryBudget:
         return self.share(64, 128 * MIB)
 
     @property
+    def work_slots(self) -> int:
+        """How many listings or reports of one kind a node works on concurrently."""
+        return self.share(64, 16 * MIB) // MIB
+
+    @property
     def pressure_bytes(self) -> int:
         """The memory use at which clients are held to their share."""
         return self.share(4) * 3

@@ -264,7 +264,7 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     for (op, code), count in sorted(totals.items()):
         counted.add_metric((op, code), count)
     yield counted
-    text = "Requests rejected by a per-user or per-address limit."
+    text = "Requests rejected or delayed by a per-user or per-address limit."
     limited = CounterMetricFamily(f"{PREFIX}_requests_limited", text, labels=("by",))
     for by in ("user", "address"):
         limited.add_metric((by,), stats.rate_limited.get(by, 0))

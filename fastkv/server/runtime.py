@@ -221,6 +221,7 @@ class Runtime:
             max_concurrent=config.backup.max_concurrent,
         )  # fmt: skip
         self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
+        self.service.work.admit_reply = self._client_memory.admit_reply
         self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self.binary = BinaryServer(
             config,

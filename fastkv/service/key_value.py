@@ -83,13 +83,15 @@ class KeyValueService:
         else:
             self._node.read_as_of(caller, request.key, request.revision, deliver, request.db or 0)
 
-    def range(self, caller: Caller, request: Range, done: Callable[[Page | Failure], None]) -> None:
-        """Read one page of a range. Fails with CURSOR_EXPIRED if the cursor's view has been released."""
+    def range(
+        self, caller: Caller, request: Range, done: Callable[[Page | Failure], None], *, in_turn: bool = False
+    ) -> None:
+        """Read one page of a range, as `ScanService.scan` does."""
 
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             done(Page(payload) if status == _OK else Failure(status, payload, revision))
 
-        self._scans.scan(caller, encode_scan_request(scan_request(request)), deliver, request.db or 0)
+        self._scans.scan(caller, encode_scan_request(scan_request(request)), deliver, request.db or 0, in_turn=in_turn)
 
     def write(
         self,

@@ -44,6 +44,7 @@ from fastkv.service.shards.service import ShardService
 from fastkv.service.status_reports import StatusReports, StatusSources
 from fastkv.service.trial import Trial
 from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
+from fastkv.service.work_queue import WorkQueue
 from fastkv.wire.peer import encode_publish
 from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
 
@@ -78,7 +79,8 @@ class NodeService:
         self.config, self._node, self._links = config, node, links
         self.trial = Trial()
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
-        self.scans = ScanService(config, node, encoded, encryption, self.request_time)
+        self.work = WorkQueue.of(config.limits)
+        self.scans = ScanService(config, node, encoded, encryption, self.request_time, self.work)
         self.kv = KeyValueService(encoded, self.scans)
         self.catch_up = CatchUp(node, config.limits.leader_wait_ms / 1000)
         self.commands = RedisCommands(node, encoded.sink_of)

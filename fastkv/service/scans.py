@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from fastkv._core.codes import Consistency, FrameFlag, Status
@@ -27,11 +28,14 @@ from fastkv.service.encoded import Deliver, EncodedService, may_read
 from fastkv.service.principal import Caller
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
+from fastkv.service.work_queue import WorkQueue
 from fastkv.shard_map import slot_of_range
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
 
 EXPIRY_POLL_S = 0.002
 """How often a range read checks whether the expired keys that it waits for have been deleted."""
+SHORT_PAGE_ITEMS = 16
+"""Such a page, as a lock or a queue reads it, does not wait for longer ones."""
 
 
 class ScanService:
@@ -39,17 +43,19 @@ class ScanService:
 
     def __init__(
         self, config: NodeConfig, node: Node, encoded: EncodedService, encryption: NodeTls | None,
-        request_time: Callable[[], float],
+        request_time: Callable[[], float], work: WorkQueue,
     ) -> None:  # fmt: skip
         self._config, self._node, self._encoded, self._request_time = config, node, encoded, request_time
+        self._work = work
         self.forwarder = ScanForwarder(config.cluster.name, encryption)
         self.ranges = self._node.machine.ranges
         """Readers of this node's state, for a read that `confirm_range` has allowed."""
 
-    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
+    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0, *, in_turn: bool = False) -> None:
         """Read one page of a range. `body` is a SCAN request body, and the payload of OK is a SCAN response body.
 
-        The errors are those of a read, and CURSOR_EXPIRED if the cursor's view has been released.
+        The errors are those of a read, and CURSOR_EXPIRED if the cursor's view has been released. With `in_turn`,
+        for a client's own request, the page waits in the node's work queue.
         """
         if self._encoded.reject_invalid_db(db, deliver):
             return
@@ -76,10 +82,28 @@ class ScanService:
             request = replace(request, cursor=cursor)
 
         confirmed = bool(request.cursor) or request.consistency == Consistency.STALE_READ
+        serve = partial(self._queue_scan, caller) if in_turn else self._serve_scan
         if confirmed and not self._node.ingress.refuse_reads:
-            self._serve_scan(request, db, deliver)      # a cursor's view was confirmed when it was opened
+            serve(request, db, deliver)     # a cursor's view was confirmed when it was opened
         else:
-            self._encoded.after_read_index(lambda: self._serve_scan(request, db, deliver), deliver)
+            self._encoded.after_read_index(lambda: serve(request, db, deliver), deliver)
+
+    def _queue_scan(self, caller: Caller, request: ScanRequest, db: int, deliver: Deliver) -> None:
+        def serve(done: Callable[[int], None]) -> None:
+            def finish(status: int, flags: int, revision: int, payload: bytes) -> None:
+                done(len(payload))
+                deliver(status, flags, revision, payload)
+
+            if refusal := self._node.ingress.refuse_reads:
+                finish(refusal, 0, 0, status_message(refusal))
+            elif may_read(caller, request.start, request.end, db):      # permissions may have changed
+                self._serve_scan(request, db, finish)
+            else:
+                text = range_denied(caller, KeyAccess.READS, request.start, request.end, db=db)
+                finish(Status.PERMISSION_DENIED, 0, 0, text)
+
+        if not self._work.submit("short page" if 0 < request.limit <= SHORT_PAGE_ITEMS else "page", serve):
+            deliver(Status.OVERLOADED, 0, 0, status_message(Status.OVERLOADED))
 
     def _resuming_if_expired(self, request: ScanRequest, db: int, cursor: bytes, deliver: Deliver) -> Deliver:
         """Wrap `deliver`: if the cursor's view is gone, read the page from this node's history of the same revision."""
@@ -159,7 +183,7 @@ class ScanService:
         else:       # only the last page may be empty
             asyncio.get_running_loop().call_soon(self._serve_scan, replace(request, cursor=page.cursor), db, deliver)
 
-    def search(self, db: int, end: bytes, pattern: bytes, key_type: int | None) -> KeySearch:
+    def search(self, db: int, end: bytes, pattern: bytes, key_type: int | None, part_s: float) -> KeySearch:
         """Return a search of this node's current keys before `end`, for a read that `confirm_range` has allowed."""
         table = self._node.machine.table
         slots = table.slots
@@ -170,6 +194,7 @@ class ScanService:
             pattern,
             key_type,
             slots.serves if slots is not None and slots.is_partial else None,
+            part_s,
         )
 
     def confirm_range(

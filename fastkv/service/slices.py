@@ -31,6 +31,8 @@ class _Slice(threading.local):
     loop: asyncio.AbstractEventLoop | None = None
     """None once the iteration has ended."""
     ends_s = 0.0
+    used_up_s = 0.0
+    """When work last had to wait for the next iteration."""
 
     def close(self) -> None:
         self.loop = None
@@ -46,7 +48,15 @@ def is_over() -> bool:
         used_s = max(0.0, now_s - _slice.ends_s)
         _slice.loop, _slice.ends_s = loop, now_s + max(ITERATION_S - used_s, MIN_SLICE_S)
         loop.call_soon(_slice.close)
-    return now_s >= _slice.ends_s
+    if now_s < _slice.ends_s:
+        return False
+    _slice.used_up_s = now_s
+    return True
+
+
+def was_over_since(time_s: float) -> bool:
+    """Return whether long work has used up a slice after a time on the monotonic clock."""
+    return _slice.used_up_s > time_s
 
 
 async def pause() -> None:

@@ -161,6 +161,5 @@ def test_an_address_over_its_limit_is_refused_but_no_other_address_probe_or_peer
         eventually(lambda: node.health()["leader"], what="an election, which needs more messages than the limit")
         eventually(lambda: status("127.0.0.2") == 429, what="a refusal")
         assert (status("127.0.0.2", b"/livez"), status("127.0.0.3")) == (200, 404)
-        replies = first_lines("127.0.0.4", node.raft_port, b"SET a 1\r\n", 3)
-        assert [words[0] for words in replies] == [b"+OK", b"-NOTDONE", b"-NOTDONE"]
+        assert first_lines("127.0.0.4", node.raft_port, b"SET a 1\r\n") == [[b"+OK"]]
         eventually(lambda: status("127.0.0.2") == 200, every_s=0.1, what="the address to be served again")

@@ -3,7 +3,7 @@
 from libc.stdint cimport uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.rate_limit cimport Pacer, RateLimiter
 from fastkv._core.frontend.replies cimport Sink
 
 
@@ -24,6 +24,7 @@ cdef class BaseConnection(Sink):
     cdef int stalled_checks             # consecutive checks without progress
     cdef RateLimiter user_limiter       # None if the user is not limited
     cdef RateLimiter address_limiter    # None if the client's address is not limited
+    cdef Pacer pacer                    # None unless a request may wait for the limiters
     cdef bint limited                   # at least one limiter is set
     cdef uint32_t in_flight             # requests counted by the limiters and not yet answered
     cdef readonly uint32_t opened_s     # on the monotonic clock

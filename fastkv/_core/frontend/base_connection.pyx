@@ -16,7 +16,7 @@ from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.rate_limit cimport RateLimiter, begin_in_both
 from fastkv._core.frontend.replies cimport Outbox, Sink
 
 cdef extern from "<sys/socket.h>" nogil:
@@ -81,13 +81,11 @@ cdef class BaseConnection(Sink):
         return 0
 
     cdef bint begin_request(self) except -1:
-        cdef bint allowed = True
+        cdef bint is_paid = self.pacer is not None and self.pacer.is_paid
+        if is_paid:
+            self.pacer.is_paid = False
         self.in_flight += 1
-        if self.user_limiter is not None and not self.user_limiter.begin():
-            allowed = False
-        if self.address_limiter is not None and not self.address_limiter.begin():
-            allowed = False
-        return allowed
+        return begin_in_both(self.user_limiter, self.address_limiter, is_paid)
 
     cdef int end_request(self) except -1:
         if self.in_flight:

@@ -84,7 +84,7 @@ cdef class Call(Sink):
     cdef int send_message(self, bytes message) except -1
     cdef int finish_with(self, int code, str text) except -1
     cdef int release(self, int code) except -1
-    cdef void release_limiters(self) noexcept
+    cdef int release_limiters(self) except -1
     # The transport's part of `send_message` and `finish_with`.
     cpdef int write_message(self, bytes message) except -1
     cpdef int write_status(self, int code, str text) except -1

@@ -12,7 +12,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.frontend.ingress cimport Ingress
-from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.rate_limit cimport RateLimiter, begin_in_both
 from fastkv._core.frontend.replies cimport Outbox, Sink
 from fastkv._core.frontend.request_metrics cimport RequestStats, STATUSES, keep_key, read_clock, record_reply
 from fastkv._core.grpc.protobuf cimport Field, is_bytes, read_field
@@ -63,7 +63,6 @@ cdef class Call(Sink):
 
     cpdef bint admit(self, caller, RateLimiter address) except -1:
         """Set the caller and count the call against the rate limits. Fail it and return False if it exceeds one."""
-        cdef bint allowed = True
         self.set_principal(caller)
         if self.is_finished:
             return False
@@ -71,10 +70,7 @@ cdef class Call(Sink):
             return True
         read_clock(&self.outbox.stats.counts)       # the limiters' clock
         self.user_limiter, self.address_limiter = caller.rate_limiter, address
-        if self.user_limiter is not None and not self.user_limiter.begin():
-            allowed = False
-        if address is not None and not address.begin():
-            allowed = False
+        cdef bint allowed = begin_in_both(self.user_limiter, address, False)
         if not allowed:
             self.fail(Status.OVERLOADED)
         elif self.handler.streams_responses:        # a stream stays open, so it does not count as in flight
@@ -137,12 +133,13 @@ cdef class Call(Sink):
             on_close()
         return 0
 
-    cdef void release_limiters(self) noexcept:
+    cdef int release_limiters(self) except -1:
         if self.user_limiter is not None:
             self.user_limiter.end()
         if self.address_limiter is not None:
             self.address_limiter.end()
         self.user_limiter = self.address_limiter = None
+        return 0
 
     def send(self, bytes message not None):
         """Send one response message."""

@@ -28,7 +28,7 @@ from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u32
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.ingress cimport Ingress
-from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.rate_limit cimport Pacer, RateLimiter
 from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.grpc.call cimport Call, Code, Endpoint, Handler
 from fastkv._core.limits cimport Limit, refusal
@@ -107,7 +107,7 @@ cdef class GrpcCall(Call):
     cdef bint is_stream_closed
     cdef bint has_request
     cdef bint is_over_budget
-    cdef bint is_throttled              # its next message exceeds a rate limit, and waits for `check_timeouts`
+    cdef Pacer pacer                    # for the messages of a stream under a rate limit, or None
     cdef object reservation             # for a large message, or None
     cdef WriteBuffer input
     cdef Py_ssize_t input_at            # the start of the first message that is not dispatched yet
@@ -408,8 +408,7 @@ cdef class GrpcCall(Call):
             if not self.connection.take_turn(max(nbytes, plain_bytes)):
                 self.connection.add_ready(self)
                 return self.compact_input() if 2 * self.input_at > buffer.length else 0
-            if self.has_request and (self.is_throttled or not self.is_within_rate_limits()):
-                self.is_throttled = True        # failing the stream would end all of its watches or leases
+            if self.has_request and not self.is_within_rate_limits():
                 return self.compact_input()
             self.input_at += PREFIX_BYTES + nbytes
             self.complete_request()
@@ -482,15 +481,20 @@ cdef class GrpcCall(Call):
         return self.handler.receive(self, body.data, body.length)
 
     cdef bint is_within_rate_limits(self) except -1:
-        """Count a further message of a stream. `admit` has counted the first."""
-        cdef RateLimiter limiter
-        cdef bint allowed = True
-        for limiter in (self.caller.rate_limiter, self.connection.address):
-            if limiter is not None:
-                read_clock(&self.outbox.stats.counts)
-                allowed &= limiter.begin()
-                limiter.end()
-        return allowed
+        """Count a further message of a stream, or make it wait. `admit` has counted the first."""
+        if self.caller.rate_limiter is None and self.connection.address is None:
+            return True
+        self.pacer = self.pacer or Pacer(self._wake)
+        if not self.pacer.pay(self.caller.rate_limiter, self.connection.address):
+            return False
+        self.pacer.is_paid = False
+        return True
+
+    cdef int release(self, int code) except -1:
+        if self.pacer is not None:
+            self.pacer.cancel()
+            self.pacer = None
+        return Call.release(self, code)
 
     cdef int compact_input(self) except -1:
         """Free the dispatched messages. The rest moves to a new buffer, because the old one may be much larger."""
@@ -507,9 +511,8 @@ cdef class GrpcCall(Call):
     cdef int check_timeouts(self, uint64_t now_ms) except -1:
         if self.deadline_ms and self.deadline_ms <= now_ms:
             self.finish(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
-        elif self.is_throttled:
-            self.is_throttled = False
-            self._wake()
+        elif self.pacer is not None and self.pacer.is_waiting:
+            self.incomplete_since_ms = 0
         elif self.reservation is not None and self.reservation.is_waiting:
             self.incomplete_since_ms = 0
         elif self.stream_id in self.connection.blocked or self.input is None and (

@@ -15,7 +15,7 @@ from fastkv._core.state.store.store_lookup import Span
 
 cdef enum:
     MAX_HEAD_RECORD_BYTES = 1100
-    MAX_VALUE_BYTES = 4 << 20       # of one call
+    MAX_VALUE_BYTES = 4 << 20       # of one call, including the keys
 
 
 def measure_keys(Keyspace table not None, bytes start not None, bytes end not None, int limit, *, bint is_fetched):

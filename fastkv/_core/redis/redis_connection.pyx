@@ -20,7 +20,7 @@ from libc.stdint cimport uint16_t, uint32_t, uint8_t
 from fastkv._core.codes cimport Status
 from fastkv._core.frontend.acl cimport KeyRange
 from fastkv._core.frontend.base_connection cimport BaseConnection
-from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.rate_limit cimport Pacer, RateLimiter
 from fastkv._core.frontend.recv_buffer cimport READ_BYTES
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.request_metrics cimport read_clock
@@ -28,8 +28,10 @@ from fastkv._core.frontend.resp cimport Argument, RequestReader
 from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.client_state cimport ClientState, OFF
+from fastkv._core.redis.client_state cimport ClientState, OFF, TRANSACTIONS
 from fastkv._core.redis.command_ingress cimport CommandIngress
+from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.context cimport Command, LOCAL
 from fastkv._core.redis.dispatcher cimport AFTER_MESSAGES, DISPATCHED, Dispatcher, FOR_OWNER, NOT_YET, Verdict
 from fastkv._core.redis.multi_queue cimport MultiQueue
 from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
@@ -57,6 +59,7 @@ cdef enum:
 # How long LOADING is held back, in case the rest of a pipeline follows.
 cdef double HOLD_S = 0.05
 cdef tuple TRANSACTION_COMMANDS = (b"watch", b"multi", b"exec", b"discard", b"reset")
+cdef frozenset CURSOR_COMMANDS = frozenset({b"scan", b"hscan", b"sscan", b"zscan"})
 cdef bytes PIPELINE_TOO_LONG = b"-NOTDONE pipeline exceeds limits.pipeline_bytes; send it in parts\r\n"
 cdef bytes SHUTTING_DOWN = b"-NOTDONE the node is shutting down; try another node\r\n"
 
@@ -154,10 +157,12 @@ cdef class RedisConnection(Dispatcher):
 
     @property
     def may_wait(self):
-        """Whether a command may wait for a key, or for the end of a pause. It may not once the connection is ending."""
+        """Whether a command may wait for a key, a rate limit or a pause. It may not once the connection is ending."""
         return self.phase in (SERVING, REJECTING) and not self.eof
 
     cdef int stop_waiting(self) except -1:
+        if self.pacer is not None and self.pacer.cancel() and not self.is_yielding:
+            self.yield_loop()
         if self.blocked is not None:
             self.blocked.cancel()
         elif self.waits_for == OWNER:
@@ -381,7 +386,7 @@ cdef class RedisConnection(Dispatcher):
         cdef Verdict verdict = FOR_OWNER
         cdef Py_ssize_t i
         self.burst.is_pipelined |= not is_last
-        if self.pipeline.stage > JOINED:
+        if self.pipeline.stage > JOINED or self.limited and self.waits_for_limits():
             return False
         if self.state.fast_path != OFF and not reader.oversized:
             arguments.clear()
@@ -406,6 +411,31 @@ cdef class RedisConnection(Dispatcher):
         reader.skips = not reader.unauthenticated
         self.slice_commands += self.pipeline.stage == EMPTY
         return True
+
+    cdef bint waits_for_limits(self) except -1:
+        """Return whether the next command waits for the rate limits. If not, `begin_request` may refuse it."""
+        cdef RequestReader reader = self.reader
+        if self.eof or reader.oversized:
+            return False
+        cdef Key name = Key(reader.data + reader.start + reader.arguments[0].at, reader.arguments[0].nbytes)
+        if reader.count == 1 and is_option(name, b"ping") and self.state.fast_path != OFF and not self.queue.is_open:
+            return False            # health checks are not limited
+        self.pacer = self.pacer or Pacer(self._on_paced)
+        if self.pacer.timer is None and not self.pacer.is_paid and self.stands_alone(name):
+            return False
+        return not (
+            self.pacer.pay(self.user_limiter, self.address_limiter)
+            and self.pacer.find_place(self.user_limiter, self.address_limiter, self.in_flight > 0))
+
+    cdef bint stands_alone(self, Key name) except -1:
+        """Return whether a client could repeat a command without repeating others, such as MULTI or its login."""
+        cdef bytes previous = self.state.last_command
+        if self.burst.is_pipelined or self.queue.is_open or self.state.fast_path != TRANSACTIONS:
+            return False
+        return is_plain(find_command(name.at, name.nbytes)) and is_plain(find_command(previous, len(previous)))
+
+    def _on_paced(self):
+        self.process_commands()
 
     cdef int pass_to_owner(self, bint is_exec) except -1:
         """Only the owner knows what a refusal means for its transaction, so it also gets the commands to refuse."""
@@ -684,6 +714,11 @@ def fan_out(dict connections not None, tuple fields not None, Py_ssize_t limit_b
         if not connection.offer(names, push if connection.state.client.protocol == 3 else array, limit_bytes):
             rest.append(subscriber)
     return rest
+
+
+cdef inline bint is_plain(Command command) except -1:
+    """Return whether this is a command on keys, and not one page of a scan."""
+    return command is not None and not command.traits & LOCAL and command.name not in CURSOR_COMMANDS
 
 
 cdef bytes as_not_done(bytes loading):

@@ -103,6 +103,7 @@ class _Exchange:
 
     network = ""
     is_local = False
+    is_pipelining = False
     probes_only = False
 
     def __init__(

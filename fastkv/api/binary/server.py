@@ -60,6 +60,8 @@ PEER_BATCH_BYTES = 32 << 20
 """A peer's frame may always exceed the largest entry by this much, because the peer's settings size its batches."""
 REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
 """The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
+LARGE_REPORTS = ("usage", "clients", "slowlog")
+"""The ADMIN requests that wait in the work queue, together with their HTTP routes."""
 TLS_REQUIRED_FRAME = encode_frame(
     Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
     b"this node requires TLS: pass the cluster's CA certificate as `tls` or --ca",
@@ -379,7 +381,7 @@ class BinaryServer:
                 payload = payload or status_message(status)
                 self._reply(connection, request_id, opcode, status, payload, received_us, flags & FrameFlag.ONE_SHARD)
 
-            self._service.scans.scan(connection.caller, body, deliver, db)
+            self._service.scans.scan(connection.caller, body, deliver, db, in_turn=True)
         elif opcode == Opcode.DELETE_RANGE:
             self._delete_range(connection, request_id, body, db)
         elif opcode == Opcode.WATCH:
@@ -415,14 +417,23 @@ class BinaryServer:
         def deliver(status: int, response: dict[str, Any]) -> None:
             self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(response), received_us)
 
+        def report(done: Callable[[int], None]) -> None:
+            def finish(status: int, response: dict[str, Any]) -> None:
+                done(0)
+                deliver(status, response)
+
+            self._service.admin(connection.caller, request, finish)
+
         try:
             request = orjson.loads(body)
         except orjson.JSONDecodeError:
             request = None
-        if isinstance(request, dict):
-            self._service.admin(connection.caller, request, deliver)
-        else:
+        if not isinstance(request, dict):
             deliver(Status.INVALID_REQUEST, {"error": "invalid ADMIN body: expected a JSON object"})
+        elif request.get("do") not in LARGE_REPORTS:
+            self._service.admin(connection.caller, request, deliver)
+        elif not self._service.work.submit(request["do"], report):
+            deliver(Status.OVERLOADED, {"error": status_message(Status.OVERLOADED).decode()})
 
     def _leases(self, connection: BinaryConnection, request_id: int, body: bytes, db: int) -> None:
         received_us = self._node.outbox.stats.now_us

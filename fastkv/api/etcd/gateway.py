@@ -165,8 +165,16 @@ class Gateway(HttpServer):
                 request.respond(status, error_body(Code.GRPC_UNAUTHENTICATED, reason), headers=AUTH_CHALLENGE)
             elif not caller.has_permission("status"):
                 request.respond(403, error_body(*errors.PERMISSION_DENIED))
-            else:
-                request.respond(200, self.render_metrics(), content_type=METRICS)
+            elif not service.work.submit("metrics", render):
+                request.respond(429, error_body(*errors.TOO_MANY_REQUESTS))
+
+        def render(done: Callable[[int], None]) -> None:
+            done(0)
+            try:
+                if not request.finished:
+                    request.respond(200, self.render_metrics(), content_type=METRICS)
+            except Exception:
+                request.fail_internal()
 
         if service.config.tls.verify_clients and not get_extra_info("peercert"):
             on_result(None, auth.CERTIFICATE_REQUIRED.text)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import Any
 
-from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv._core.frontend.rate_limit import Pacer, RateLimiter
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import state_bytes
@@ -22,8 +22,6 @@ from fastkv.service.slices import is_over
 
 SLICE_BYTES = 256 << 10
 """How much a call sends before it waits for the connection. With more unsent, it dispatches no further request."""
-THROTTLE_S = 0.25
-"""How long a stream waits when its next message exceeds a rate limit."""
 
 HTTP_STATUSES = {
     0: 200, 1: 408, 3: 400, 4: 504, 5: 404, 6: 409, 7: 403, 8: 429, 9: 400, 10: 409, 11: 400, 12: 501, 14: 503, 16: 401,
@@ -41,12 +39,6 @@ def _stream_error(code: int, text: str) -> bytes:
     status = HTTPStatus(HTTP_STATUSES.get(code, 500))
     error = {"grpc_code": int(code), "http_code": status.value, "message": text, "http_status": status.phrase}
     return json_body({"error": error})
-
-
-def _allows_one(limiter: RateLimiter) -> bool:
-    allowed = limiter.acquire()
-    limiter.release()
-    return allowed
 
 
 class JsonCall(Call):
@@ -83,7 +75,7 @@ class JsonCall(Call):
 
     def begin(self, address: RateLimiter | None) -> None:
         """Start passing the request messages to the handler. The call must have been admitted."""
-        self._input = self._read_requests([each for each in (self.caller.rate_limiter, address) if each is not None])
+        self._input = self._read_requests(address)
         self._continue_input()
 
     # -- called by the HTTP connection ---------------------------------------------------------------------------------
@@ -129,7 +121,7 @@ class JsonCall(Call):
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
-    def _read_requests(self, limiters: list[RateLimiter]) -> Iterator[None]:
+    def _read_requests(self, address: RateLimiter | None) -> Iterator[None]:
         count = 0
         for message in self._decode_requests():
             if message is None:
@@ -140,10 +132,8 @@ class JsonCall(Call):
             if len(encoded) > self.endpoint.message_limit_bytes:
                 self.finish(*errors.REQUEST_TOO_LARGE)
                 return
-            while count and not all(map(_allows_one, limiters)):        # `admit` has counted the first message
-                self._is_waiting = True
-                asyncio.get_running_loop().call_later(THROTTLE_S, self._end_waiting)
-                yield
+            if count:       # `admit` has counted the first message
+                yield from self._wait_for_rate_limits(address)
             self.receive(encoded)
             del encoded
             count += 1
@@ -174,6 +164,15 @@ class JsonCall(Call):
     def _end_waiting(self) -> None:
         self._is_waiting = False
         self._schedule()
+
+    def _wait_for_rate_limits(self, address: RateLimiter | None) -> Iterator[None]:
+        pacer = Pacer(self._end_waiting)
+        try:
+            while not pacer.pay(self.caller.rate_limiter, address):
+                self._is_waiting = True
+                yield
+        finally:        # also when the call drops its input
+            pacer.cancel()
 
     def _continue_input(self) -> None:
         try:

@@ -6,6 +6,7 @@ A request passes through these modules:
 * `protocol` is one connection: it feeds bytes to the `parser` and writes responses in request order;
 * `request` is one request and its response;
 * `routes` maps paths and methods to handlers, and `auth` authenticates the client;
+* `rate_limits` and `queued` make a request wait for its client's limits, and for its turn;
 * `kv`, `long_poll`, `scan` and `delete_range` handle `/kv`; `txn`, `leases`, `watch`, `tree` and `console` handle
   their routes; `members` handles membership, leadership and access changes; `cluster` handles the rest;
 * `params` parses keys, query parameters and conditions, `body_parser` bodies, and `txn_json` transactions;

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from fastkv._core.frontend.denials import admin_denied
+from fastkv.api.http.rate_limits import within_limits
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 from fastkv.service.authentication import RETRYABLE_FAILURES
@@ -27,11 +29,10 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
                 if reason in RETRYABLE_FAILURES:
                     raise HttpError(503, RETRYABLE_FAILURES[reason].name, reason, headers=RETRY_AFTER)
                 raise HttpError(401, "UNAUTHENTICATED", reason, headers=AUTH_CHALLENGE)
-            request.apply_rate_limit(caller.rate_limiter)
-            if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):
-                raise HttpError(403, "PERMISSION_DENIED", admin_denied(caller, needed).decode())
-            request.caller = caller
-            handler(context, request)
+            if caller.rate_limiter is None:
+                _authorize(context, request, handler, caller)
+            else:
+                within_limits(caller.rate_limiter, request, partial(_authorize, context, request, handler, caller))
         except HttpError as error:
             request.fail(error)
         except Exception:
@@ -42,3 +43,10 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
     credentials = request.headers.get(b"authorization", b"").decode("latin-1")
     request.is_barrier = True       # its shard is unknown until the password is checked
     context.service.authenticate(credentials, certificate_name, on_result, is_local=request.connection.is_local)
+
+
+def _authorize(context: Context, request: Request, handler: Callable[[Context, Request], None], caller: Caller) -> None:
+    if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):
+        raise HttpError(403, "PERMISSION_DENIED", admin_denied(caller, needed).decode())
+    request.caller = caller
+    handler(context, request)

@@ -97,6 +97,8 @@ class HttpProtocol(asyncio.Protocol):
         """The client's address or subnet; see `net.peer_address`."""
         self.is_local = False
         """Whether the client is on this machine."""
+        self.is_pipelining = False
+        """Whether the client has sent its latest requests without waiting for each response."""
         self._transport: asyncio.Transport | None = None
         self._parser = RequestParser(
             body_limit_bytes=server.limits.http_body_bytes,
@@ -253,6 +255,7 @@ class HttpProtocol(asyncio.Protocol):
     def _on_event(self, event: Event) -> None:
         if isinstance(event, RequestParsed):
             self._continue_pending = False
+            self.is_pipelining = len(self._queue) > 0
             self._queue.append(Request(self, event))
             if self._reservation is not None:
                 self._reservation.is_complete = True

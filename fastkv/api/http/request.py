@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote
 
-from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
+from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv.api.http.parser import RequestParsed
 from fastkv.api.http.responses import (
     EVENTS,
@@ -17,7 +18,6 @@ from fastkv.api.http.responses import (
     NEGOTIATED,
     NO_STORE,
     RECONNECT,
-    RETRY_AFTER,
     HttpError,
     chunk,
     finish_head,
@@ -96,6 +96,16 @@ class LongLivedResponse(Protocol):
         """Stop waiting without responding, because the client has disconnected."""
 
 
+class Steps(Protocol):
+    """The place of a request in the node's work queue; see `queued.py`."""
+
+    def add_step(self, step: Callable[[], None]) -> None:
+        """Call `step` in its turn."""
+
+    def end_step(self, result_bytes: int) -> None:
+        """Free the slot, or leave the queue."""
+
+
 class HttpConnection(Protocol):
     """The connection of a request."""
 
@@ -114,6 +124,10 @@ class HttpConnection(Protocol):
     @property
     def is_local(self) -> bool:
         """Whether the client is on this machine."""
+
+    @property
+    def is_pipelining(self) -> bool:
+        """Whether the client has sent its latest requests without waiting for each response."""
 
     @property
     def probes_only(self) -> bool:
@@ -152,6 +166,7 @@ class Request:
         "http_1_0",
         "is_barrier",
         "is_forwarded",
+        "is_held",
         "is_relayed",
         "keep_alive",
         "key",
@@ -163,6 +178,7 @@ class Request:
         "position",
         "produce",
         "query",
+        "queued",
         "rate_limiters",
         "shard",
         "started",
@@ -208,6 +224,9 @@ class Request:
         """Where its stream continues after the output so far. A handler that finds one at its start resumes there."""
         self.is_barrier = False
         """Whether it may reach its shard late, so that later writes must wait for it."""
+        self.is_held = False
+        """Whether it waits for a rate limit or for its turn, and later requests with it. `resume` ends that."""
+        self.queued: Steps | None = None
         self.is_relayed = False
         """Whether this node has sent it to another shard."""
         self.is_forwarded = False
@@ -226,23 +245,24 @@ class Request:
             return True
         if self.finished:
             return False
-        if self.is_barrier and not self.is_safe:
+        if self.is_held or (self.is_barrier and not self.is_safe):
             return True
         if self.op == "txn":
             return len(self.body) > LARGE_TXN_BYTES
         return self.op == SERIAL_OP or self.op == "delete_prefix"       # a deletion in parts would remove later writes
 
-    def apply_rate_limit(self, limiter: RateLimiter | None) -> None:
-        """Count the request against a user's or an address's rate limit. Raise HttpError if the limit is exceeded."""
-        if limiter is None:
-            return
-        allowed = limiter.acquire()
-        if self.op == "watch":      # watches have their own limit
-            limiter.release()
-        else:
-            self.rate_limiters += (limiter,)
-        if not allowed:
-            raise HttpError(429, "OVERLOADED", RATE_LIMITED_MESSAGE.decode(), headers=RETRY_AFTER)
+    def resume(self, step: Callable[[], None]) -> None:
+        """Continue after a wait. An exception fails only this request."""
+        self.is_held = False
+        try:
+            step()
+        except HttpError as error:
+            if self.streaming:
+                self.abort_stream(error)
+            else:
+                self.fail(error)
+        except Exception:
+            self.fail_internal()
 
     # -- results from the node -----------------------------------------------------------------------------------------
 
@@ -279,8 +299,8 @@ class Request:
             self.connection.abort()
 
     def abandon(self) -> None:
-        """Handle a closed connection. A stream ends now; other requests are counted when their result arrives."""
-        if self.finished or not (self.streaming or self.long_lived):
+        """Handle a closed connection. A stream or a wait ends now; other requests end with their result."""
+        if self.finished or not (self.streaming or self.long_lived or self.is_held):
             return
         if self.long_lived is not None:
             self.long_lived.cancel()
@@ -294,7 +314,7 @@ class Request:
         nbytes = REQUEST_BYTES + strings_bytes([self.path, self.query, self.key, self.output, *self.headers.values()])
         if self.long_lived is not None:
             return nbytes + len(self.body) + self.long_lived.memory_bytes
-        return nbytes + (len(self.body) if self.finished or not self.started else 0)
+        return nbytes + (len(self.body) if self.finished or self.is_held or not self.started else 0)
 
     def respond(
         self,
@@ -365,6 +385,9 @@ class Request:
         self.code = code
         self.long_lived = None      # it refers to this request
         self.produce = None
+        if self.queued is not None:
+            self.queued.end_step(len(self.output))
+            self.queued = None
         for limiter in self.rate_limiters:
             limiter.release()
         server = self.connection.server
@@ -415,6 +438,10 @@ class Request:
         """Send the next part of the stream. `then` is called when the connection is ready for more."""
         self.output += self._framed(data)
         self.produce = then
+        if self.queued is not None:
+            self.queued.end_step(len(data))
+            if then is not None:
+                self.produce = partial(self.queued.add_step, then)
         self.connection.on_output(self)
 
     def end_stream(self, data: bytes = b"") -> None:

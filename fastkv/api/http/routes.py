@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
 from fastkv.api.http import (
@@ -23,11 +24,19 @@ from fastkv.api.http import (
 )
 from fastkv.api.http.auth import authenticate
 from fastkv.api.http.params import wants_redirect
+from fastkv.api.http.queued import handle_in_turn
+from fastkv.api.http.rate_limits import within_limits
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.wire.shard_scope import Scope
 
 Handler = Callable[[Context, Request], None]
+
+IMMEDIATE_OPS: Final = frozenset(
+    {"get", "put", "delete", "incr", "txn", "watch", "lease", "lease_keep_alive", "lease_revoke"}
+    | {"health", "livez", "readyz"}
+)
+"""The operations that are small, or that the node itself bounds. All others wait for their turn; see `queued.py`."""
 
 
 class Method(NamedTuple):
@@ -49,7 +58,10 @@ class Route(NamedTuple):
 
 
 def _route(**declared: tuple[str, Handler, Scope]) -> Route:
-    methods = {name.encode(): Method(op, handler, scope) for name, (op, handler, scope) in declared.items()}
+    methods = {
+        name.encode(): Method(op, handler if op in IMMEDIATE_OPS else partial(handle_in_turn, handler), scope)
+        for name, (op, handler, scope) in declared.items()
+    }
     if b"GET" in methods:
         methods[b"HEAD"] = methods[b"GET"]
     return Route(methods, b"Allow: %b\r\n" % b", ".join(sorted(methods)))
@@ -175,15 +187,22 @@ def handle(context: Context, request: Request) -> None:
         if request.path in PROBES:
             handler(context, request)
             return
-        request.apply_rate_limit(context.service.addresses.of(request.connection.network))
-        if context.service.auth_required:
-            authenticate(context, request, handler)
+        limiter = context.service.addresses.of(request.connection.network)
+        if limiter is None:
+            _handle_admitted(context, request, handler)
         else:
-            handler(context, request)
+            within_limits(limiter, request, partial(_handle_admitted, context, request, handler))
     except HttpError as error:
         request.fail(error)
     except Exception:
         request.fail_internal()
+
+
+def _handle_admitted(context: Context, request: Request, handler: Handler) -> None:
+    if context.service.auth_required:
+        authenticate(context, request, handler)
+    else:
+        handler(context, request)
 
 
 def handle_forwarded(context: Context, request: Request) -> None:

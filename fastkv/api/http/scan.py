@@ -197,7 +197,7 @@ def _read_page(
     if requested.all_shards:
         spawn(context, request, context.service.cross_shard.scan(identity_of(request), scan_request), done)
     else:
-        context.service.kv.range(request.caller, scan_request, request.callback(done))
+        context.service.kv.range(request.caller, scan_request, request.callback(done), in_turn=True)
 
 
 def _coverage(context: Context, requested: Range) -> dict[str, object]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -17,11 +18,13 @@ from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, error_from_status, read_error
 from fastkv.errors import FastKVError
 from fastkv.service.diagnostics.key_tree import Entry, Level, range_of
+from fastkv.service.diagnostics.key_usage import PART_S
 from fastkv.service.results import TYPE_NAMES, Failure, Record
 from fastkv.service.trial import Finding
 from fastkv.wire.transaction_json import range_within
 
 PARAMS = ("prefix", "numbered", "match", "type", "start", "limit", "count", "consistency", "db")
+MIN_PART_S = 0.05
 
 
 def list_tree(context: Context, request: Request) -> None:
@@ -35,7 +38,11 @@ def list_tree(context: Context, request: Request) -> None:
     note_range(context, request, Finding.HTTP_TREE, start, end)
 
     async def read() -> dict[str, Any]:
-        search, body = service.scans.search(db, end, pattern, key_type), dict[str, Any]()
+        # A search usually takes all of its time. It gets less after a wait, so that the queue moves on.
+        is_search = pattern or only_counts or key_type is not None
+        waited_s = time.perf_counter() - request.started if is_search else 0
+        search = service.scans.search(db, end, pattern, key_type, max(PART_S - waited_s, MIN_PART_S))
+        body: dict[str, Any] = {}
         if only_counts:
             body["count"], rest = await search.count(max(start, position))
         else:

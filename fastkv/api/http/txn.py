@@ -10,6 +10,7 @@ from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, idempotency_key, invalid
+from fastkv.api.http.queued import handle_in_turn
 from fastkv.api.http.request import LARGE_TXN_BYTES, Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.txn_json import parse_body, results, written_twice
@@ -25,11 +26,22 @@ def transact(context: Context, request: Request) -> None:
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:
             invalid(f"{name.decode()} is not supported for transactions; put conditions in 'if'")
-    work = _guarded(request, _submit(context, request, db))
     if len(request.body) > LARGE_TXN_BYTES:
-        run_in_slices(work)
+        handle_in_turn(lambda _, __: run_in_slices(_guarded(request, _execute(context, request, db))), context, request)
+        return
+    # Later requests of the connection do not wait for a small transaction, unless it scans.
+    document = complete(_parse(context, request))
+    if _has_scan(document):
+        handle_in_turn(lambda _, __: complete(_submit(context, request, document, db)), context, request)
     else:
-        complete(work)      # later requests of the connection do not wait for a small transaction
+        complete(_submit(context, request, document, db))
+
+
+def _has_scan(document: Document) -> bool:
+    return any(
+        _has_scan(operation.fields["within"]) if isinstance(operation.step, Txn) else isinstance(operation.step, Range)
+        for operation in chain(document.then, document.otherwise)
+    )
 
 
 def _guarded(request: Request, work: Incremental[None]) -> Incremental[None]:
@@ -41,12 +53,20 @@ def _guarded(request: Request, work: Incremental[None]) -> Incremental[None]:
         request.fail_internal()
 
 
-def _submit(context: Context, request: Request, db: int) -> Incremental[None]:
+def _execute(context: Context, request: Request, db: int) -> Incremental[None]:
+    document = yield from _parse(context, request)
+    yield from _submit(context, request, document, db)
+
+
+def _parse(context: Context, request: Request) -> Incremental[Document]:
     max_steps = step_limit(context.limits.request_memory_bytes)
     document = yield from parse_body(parse_json(request.body), context.limits.value_bytes, max_steps)
     if context.service.shards.topology.others and (keys := _first_keys(document)) is not None:
         require_slot(context, *keys)
+    return document
 
+
+def _submit(context: Context, request: Request, document: Document, db: int) -> Incremental[None]:
     def finish(request: Request, result: TxnResult | Failure) -> None:
         run_in_slices(_guarded(request, _respond(request, document, result)))
 

@@ -8,22 +8,24 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.glob import match_within
 from fastkv.errors import error_for
-from fastkv.service.diagnostics.key_usage import PART_S, SEGMENT, Measured
-from fastkv.service.slices import pause
+from fastkv.service.diagnostics.key_usage import PART_S, SEGMENT, SLICE_KEYS, Measured
+from fastkv.service.slices import in_chunks, pause
 
 COUNTED_KEYS = 500
 """A level stops counting a folder after this many keys."""
 MAX_SIMILAR_ENTRIES = 20
 """More entries that start with a digit, or with the same word, become a folder, so that they do not hide the others."""
+PAGE_BYTES = 4 << 20
+"""A page ends early if its entries have longer keys than this."""
 MAX_MATCH_STEPS = 32_000
-WORD = re.compile(rb"[-_.:/]*[^-_.:/]+[-_.]")
+WORD = re.compile(rb"[-_.:/]*+[^-_.:/]++[-_.]")
 
 
 @dataclass(slots=True)
@@ -53,6 +55,7 @@ class Level:
         self._group: Entry | None = None
         """The folder that replaces the entries from `_group_at` if they become too many."""
         self._group_at = 0
+        self._key_bytes = 0
         self.entries: list[Entry] = []
 
     @property
@@ -68,9 +71,10 @@ class Level:
             last.count += not last.has_more
             return True
         if self._group is None or key >= self._group.end:      # a page that ended within it would repeat keys
-            if len(self.entries) >= self._limit:
+            if len(self.entries) >= self._limit or self._key_bytes >= PAGE_BYTES:
                 return False
             self._group, self._group_at = self._group_of(found), len(self.entries)
+        self._key_bytes += len(key)
         self.entries.append(self._folder_of(found, SEGMENT) or Entry(found, key + b"\0"))
         if self._group is not None and len(self.entries) - self._group_at > MAX_SIMILAR_ENTRIES:
             self._fold(self._group)
@@ -99,6 +103,7 @@ class Level:
     def _fold(self, group: Entry) -> None:
         folded = self.entries[self._group_at :]
         group.count, group.has_more = sum(each.count for each in folded), any(each.has_more for each in folded)
+        self._key_bytes -= sum(len(each.first[0]) for each in folded[1:])
         self.entries[self._group_at :], self._group = [group], None
 
 
@@ -118,9 +123,10 @@ class KeySearch:
         """Add the keys from `position` to a level. Return the start of the next page, if there may be one."""
         deadline_s = time.monotonic() + self.part_s
         while keys := await self.read(position):
-            for found in self._select(keys):
-                if not level.add(found):
-                    return found[0]
+            async for some in in_chunks(keys, SLICE_KEYS):
+                for found in self._select(some):
+                    if not level.add(found):
+                        return found[0]
             position = max(keys[-1][0] + b"\0", level.skip_to)
             if time.monotonic() >= deadline_s:
                 return level.interrupt(position)
@@ -131,13 +137,15 @@ class KeySearch:
         """Count some of the keys from `position`. Also return the start of the rest, if there may be one."""
         count, deadline_s = 0, time.monotonic() + self.part_s
         while keys := await self.read(position):
-            count, position = count + len(self._select(keys)), keys[-1][0] + b"\0"
+            async for some in in_chunks(keys, SLICE_KEYS):
+                count += len(self._select(some))
+            position = keys[-1][0] + b"\0"
             if time.monotonic() >= deadline_s:
                 return count, position
             await pause()
         return count, None
 
-    def _select(self, keys: list[Measured]) -> list[Measured]:
+    def _select(self, keys: Sequence[Measured]) -> Sequence[Measured]:
         if self.key_type is not None:
             keys = [each for each in keys if each[1] == self.key_type]
         if self.is_served is not None:

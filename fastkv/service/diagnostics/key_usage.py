@@ -21,13 +21,15 @@ from fastkv.codec.items import TYPE_NAMES
 from fastkv.errors import error_for
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.service.diagnostics.fields import Json, as_field
-from fastkv.service.slices import pause
+from fastkv.service.slices import in_chunks, pause
 
 STEP_KEYS = 500
+SLICE_KEYS = 8
+"""A long key can take a pattern a millisecond, so a step may pause after this many."""
 PART_S = 0.5
 PART_PREFIXES = 500
 """A part ends after the step that reaches either."""
-SEGMENT = re.compile(rb"[:/]*[^:/]+[:/]")
+SEGMENT = re.compile(rb"[:/]*+[^:/]++[:/]")
 BEFORE_ID = re.compile(rb".*?[-_.](?=[0-9a-f]{8}|[0-9])|[^0-9]+(?=[0-9]+$)", re.DOTALL)
 """For a name without a separator, such as `celery-task-meta-5b1c…`."""
 
@@ -49,10 +51,11 @@ async def measure_part(
     biggest: list[Measured] = []
     deadline_s, rest = time.monotonic() + PART_S, {}
     while keys := await measure_step(table, ranges, *internal_range(db, start, end)):
-        for key, _, _, nbytes, _, _, _ in keys:
-            totals = groups.setdefault(group_of(key, prefix), [0, 0])
-            totals[0] += 1
-            totals[1] += nbytes
+        async for some in in_chunks(keys, SLICE_KEYS):
+            for key, _, _, nbytes, _, _, _ in some:
+                totals = groups.setdefault(group_of(key, prefix), [0, 0])
+                totals[0] += 1
+                totals[1] += nbytes
         biggest, start = heapq.nlargest(limit, biggest + keys, itemgetter(3)), keys[-1][0] + b"\0"
         if len(groups) >= PART_PREFIXES or time.monotonic() >= deadline_s:
             rest = as_field("next", start)

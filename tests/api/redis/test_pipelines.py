@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 import redis
 
-from fastkv._core.frontend import base_connection
+from fastkv._core.frontend import base_connection, rate_limit
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.request_metrics import RequestStats
 from tests.api.redis.client import Client, pack
@@ -19,6 +19,7 @@ LONG_KEY = "k" * 500
 
 def limited_client(served: Served, monkeypatch: pytest.MonkeyPatch) -> tuple[Client, RateLimiter]:
     """Return a client that is refused while the test holds the one request that its address may have in flight."""
+    monkeypatch.setattr(rate_limit, "PLACE_TIMEOUT_S", 0.01)
     allowance = RateLimiter(RequestStats(), per_s=0, in_flight=1)
     monkeypatch.setattr(type(served.service.addresses), "of", lambda *_: allowance)
     return served.connect(), allowance

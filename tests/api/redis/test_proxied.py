@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv._core.frontend import rate_limit
 from fastkv.api.redis.commands.multi import after_rejection
 from tests.api.redis.client import OK, Client
 from tests.api.redis.served import PASSWORD, Served
+from tests.framework.cluster import eventually
 
 
 @pytest.fixture
@@ -58,8 +60,13 @@ def test_a_failed_login_makes_the_proxy_connect_again(secured: Served) -> None:
     assert client.ended()
 
 
-def test_a_login_over_the_rate_limit_makes_the_proxy_connect_again(serve) -> None:
-    client = serve(limits={"address_requests_per_s": 1}).connect()
-    client.send(*["get k"] * 10, ("auth", "proxy\tdefault", "any"), "select 1")
-    assert "rate limit" in str(client.answers(11)[-1])
+def test_a_login_over_the_rate_limit_makes_the_proxy_connect_again(serve, monkeypatch) -> None:
+    monkeypatch.setattr(rate_limit, "PLACE_TIMEOUT_S", 0.01)
+    served = serve(limits={"address_requests_in_flight": 1})
+    blocked = served.connect()
+    client = served.connect()
+    blocked.send("blpop list 0")
+    eventually(lambda: served.service.addresses.of("127.0.0.1").in_flight)
+    client.send(("auth", "proxy\tdefault", "any"), "select 1")
+    assert "rate limit" in str(client.answer())
     assert client.ended()

@@ -12,6 +12,7 @@ from fastkv.kv import disk_reads
 from fastkv.service.encoded import EncodedService
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.scans import ScanService
+from fastkv.service.work_queue import WorkQueue
 from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
 from tests.core.transactions import within
 from tests.node.conftest import Answer, Bench
@@ -20,7 +21,8 @@ from tests.reference.txn_codec import get, scan
 
 def scan_page(bench: Bench) -> list[Answer]:
     answers: list[Answer] = []
-    scans = ScanService(NodeConfig(), bench.node, EncodedService(bench.node, lambda: False), None, lambda: 0)
+    encoded = EncodedService(bench.node, lambda: False)
+    scans = ScanService(NodeConfig(), bench.node, encoded, None, lambda: 0, WorkQueue(1))
     scans.scan(UNRESTRICTED, encode_scan_request(ScanRequest(start=b"cold")), lambda *answer: answers.append(answer))
     return answers
 
