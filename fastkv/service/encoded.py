@@ -7,18 +7,21 @@ The binary API passes these bytes through. Every other API uses `KeyValueService
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from heapq import merge
+from itertools import groupby, islice
+from operator import itemgetter
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import action_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.internal_key import split_key
 from fastkv._core.operations import KeyAccess
-from fastkv._core.state.leases import LISTED_LEASE
+from fastkv._core.state.leases import LISTED_LEASE, Leases
 from fastkv.node import Node
 from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.service.principal import READ_EVERYTHING, Caller
-from fastkv.service.slices import map_in_chunks
+from fastkv.service.slices import CHUNK_ITEMS, map_in_chunks, run_in_slices
 from fastkv.wire.watches import Lease, encode_lease_keys, encode_lease_list, encode_leases_header
 
 log = logging.getLogger(__name__)
@@ -165,17 +168,7 @@ class EncodedService:
             leases, now_ms = self._node.leases, self._node.time.now_ms
             unix_ms = now_ms + leases.offset_ms
             if not lease_id:
-                packed = leases.pack_leases()
-                listed = range(0, len(packed), LISTED_LEASE.size)
-
-                def encoded(offsets: Sequence[int]) -> bytes:
-                    some = (LISTED_LEASE.unpack_from(packed, offset) for offset in offsets)
-                    return encode_lease_list(
-                        [Lease(one, ttl, max(0, deadline - now_ms), count) for one, ttl, deadline, count in some]
-                    )
-
-                head = encode_leases_header(unix_ms, len(listed), 0)
-                map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
+                run_in_slices(_deliver_leases(leases, now_ms, deliver), first_steps=1)
             elif (shown := leases.summarize_lease(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
             elif caller.may_read_everything or caller.owns(leases.owner_of(lease_id)):
@@ -239,6 +232,24 @@ class EncodedService:
 def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
     """Return whether a caller may read all of [start, end)."""
     return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end, db)
+
+
+def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[None]:
+    """List all leases, and yield between large steps."""
+    parts = []
+    for packed in leases.pack_leases():
+        parts.append(LISTED_LEASE.iter_unpack(packed))
+        if len(packed) > CHUNK_ITEMS * LISTED_LEASE.size:
+            yield
+    distinct = (next(same) for _, same in groupby(merge(*parts), itemgetter(0)))
+    listed = (Lease(one, ttl, max(0, deadline - now_ms), keys) for one, ttl, deadline, keys in distinct)
+    chunks, count = [], 0
+    while some := list(islice(listed, CHUNK_ITEMS)):
+        chunks.append(encode_lease_list(some))
+        count += len(some)
+        if len(some) == CHUNK_ITEMS:
+            yield
+    deliver(Status.OK, 0, 0, b"".join([encode_leases_header(now_ms, count, 0), *chunks]))
 
 
 def _deliver_lease(caller: Caller, db: int, unix_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:

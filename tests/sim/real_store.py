@@ -160,7 +160,7 @@ class RealStore:
 
     def _compare(self, tables: Changes, meta: StoreMeta) -> None:
         found = meta, dict(tables.data()), list(tables.system_records())
-        wanted = self._store.meta, self._opened.contents(), self._store.system_records()
+        wanted = self._store.meta, self._opened.contents(), list(self._store.system_records())
         if found != wanted:
             raise Violation(f"PostgreSQL has {found}, and the file {wanted}")
 

@@ -12,12 +12,13 @@ A lease from an etcd snapshot has the deadline 0 until the next time entry start
 first leader proposes that entry immediately.
 """
 
+from heapq import merge
 from struct import Struct
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc, qsort, realloc
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u64
@@ -26,8 +27,13 @@ from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
 from fastkv._core.state.memory.prefetch cimport prefetch
 
+cdef extern from *:
+    int leading_zeros "__builtin_clzll"(unsigned long long number) noexcept nogil
+
 cdef enum:
     FIRST_BUCKETS = 64
+    LISTED_BUCKETS = 1 << 20        # in one part of the list of leases
+    PREFETCHED_BUCKETS = 16
     VISIT_WORK = 64                 # a visit in the heap takes about as long as copying this many bytes
 
 cdef struct ListedLease:
@@ -50,8 +56,13 @@ cdef inline uint64_t digest_of(const Lease* lease) noexcept nogil:
 
 
 cdef inline size_t bucket_of(uint64_t lease_id, size_t buckets) noexcept nogil:
-    """Hash a lease ID. Chosen IDs may differ only in their high bits."""
-    return ((lease_id ^ (lease_id >> 32)) * <uint64_t>0x9E3779B97F4A7C15 >> 32) & (buckets - 1)
+    """Hash a lease ID. Chosen IDs may differ only in their high bits.
+
+    The table grows by one bucket at a time (linear hashing), because rehashing millions of leases takes seconds.
+    """
+    cdef size_t mask = UINT64_MAX >> leading_zeros(buckets - 1)
+    cdef size_t bucket = ((lease_id ^ (lease_id >> 32)) * <uint64_t>0x9E3779B97F4A7C15 >> 32) & mask
+    return bucket if bucket < buckets else bucket & mask >> 1
 
 
 cdef inline uint64_t digest_time(uint64_t time_ms, int64_t offset_ms) noexcept nogil:
@@ -98,7 +109,9 @@ cdef class Leases:
         self.dropped = WriteBuffer()
         self.time_changed = False
         self.grow_keys()
-        self.grow_leases()
+        reserve_buckets(self, FIRST_BUCKETS)
+        memset(self.leases, 0, FIRST_BUCKETS * sizeof(Lease*))
+        self.lease_buckets = FIRST_BUCKETS
 
     def __dealloc__(self):
         cdef ExpiringKey* entry
@@ -326,24 +339,24 @@ cdef class Leases:
         return keys
 
     cdef int grow_leases(self) except -1:
-        cdef size_t count = self.lease_buckets * 2 if self.lease_buckets else FIRST_BUCKETS
-        cdef Lease** changed = <Lease**>realloc(self.changed, count * sizeof(Lease*))
-        cdef Lease** grown = NULL
+        """Add a bucket, which takes some leases of one other."""
+        cdef size_t added = self.lease_buckets
+        cdef size_t source = added ^ <size_t>1 << 63 - leading_zeros(added)
+        cdef Lease** link
         cdef Lease* lease
-        cdef size_t bucket
-        if changed != NULL:
-            self.changed = changed
-            grown = <Lease**>calloc(count, sizeof(Lease*))
-        if grown == NULL:
-            raise MemoryError(f"out of memory allocating a table of {count} leases")
-        for bucket in range(self.lease_buckets):
-            while self.leases[bucket] != NULL:
-                lease = self.leases[bucket]
-                self.leases[bucket] = lease.chained
-                lease.chained = grown[bucket_of(lease.lease_id, count)]
-                grown[bucket_of(lease.lease_id, count)] = lease
-        free(self.leases)
-        self.leases, self.lease_buckets = grown, count
+        if not source:
+            reserve_buckets(self, 2 * added)
+        self.leases[added] = NULL
+        self.lease_buckets += 1
+        link = &self.leases[source]
+        while link[0] != NULL:
+            lease = link[0]
+            if bucket_of(lease.lease_id, self.lease_buckets) == added:
+                link[0] = lease.chained
+                lease.chained = self.leases[added]
+                self.leases[added] = lease
+            else:
+                link = &lease.chained
         return 0
 
     # -- the heap ----------------------------------------------------------------------------------------------------
@@ -445,21 +458,18 @@ cdef class Leases:
 
     def list_leases(self):
         """Return (ID, TTL in ms, deadline, key count) for every lease, sorted by ID."""
-        return list(LISTED_LEASE.iter_unpack(self.pack_leases()))
+        return list(merge(*map(LISTED_LEASE.iter_unpack, self.pack_leases())))
 
     def pack_leases(self):
-        """Return the same as consecutive `LISTED_LEASE`s. Creating and sorting a million tuples takes seconds."""
-        cdef Lease* lease
-        cdef size_t bucket, count = 0
-        cdef bytes packed = PyBytes_FromStringAndSize(NULL, self.count * sizeof(ListedLease))
-        cdef ListedLease* found = <ListedLease*>PyBytes_AS_STRING(packed)
-        for bucket in range(self.lease_buckets):
-            lease = self.leases[bucket]
-            while lease != NULL:
-                found[count] = ListedLease(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count)
-                lease, count = lease.chained, count + 1
-        qsort(found, count, sizeof(ListedLease), compare_ids)
-        return packed
+        """Yield the same in parts of sorted `LISTED_LEASE`s. Creating and sorting a million tuples takes seconds.
+
+        Up to a million leases are one part. If leases are granted between two parts, another may be in both.
+        """
+        cdef size_t first = 0, stop
+        while first < self.lease_buckets:
+            stop = min(first + LISTED_BUCKETS, self.lease_buckets)
+            yield pack_buckets(self, first, stop)
+            first = stop
 
     def describe_lease(self, uint64_t lease_id):
         """Return (TTL in ms, deadline, sorted keys) for a lease, or None if it does not exist."""
@@ -508,9 +518,11 @@ cdef class Leases:
         """Load leases and the time from (key, record) pairs in any order. Raises ValueError for an invalid record."""
         cdef Lease* lease
         cdef uint64_t ttl
-        for key, record in sorted(records, key=lambda pair: pair[0] != TIME_KEY):  # a later time would start leases
+        for key, record in records:
             if key == TIME_KEY and len(record) in (8, 16):
-                self.set_time(int.from_bytes(record[:8], "little"))
+                self.digest -= digest_time(self.time_ms, self.offset_ms)    # `set_time` would start leases
+                self.time_ms = int.from_bytes(record[:8], "little")
+                self.digest += digest_time(self.time_ms, self.offset_ms)
                 self.set_offset(stored_offset_ms(record))
                 self.time_changed = False
             elif len(key) == 9 and key[:1] == b"L" and len(record) in (16, 24):
@@ -531,6 +543,35 @@ cdef class Leases:
         cdef uint64_t lease
         for key, lease in pairs:
             self.attach(<const uint8_t*><const char*>key, len(key), lease)
+
+
+cdef int reserve_buckets(Leases leases, size_t count) except -1:
+    cdef Lease** buckets = <Lease**>realloc(leases.leases, count * sizeof(Lease*))
+    cdef Lease** changed = NULL
+    if buckets != NULL:
+        leases.leases = buckets
+        changed = <Lease**>realloc(leases.changed, count * sizeof(Lease*))
+    if changed == NULL:
+        raise MemoryError(f"out of memory allocating a table of {count} leases")
+    leases.changed = changed
+    return 0
+
+
+cdef bytes pack_buckets(Leases leases, size_t first, size_t stop):
+    cdef WriteBuffer out = WriteBuffer()
+    cdef ListedLease listed
+    cdef Lease* lease
+    cdef size_t bucket
+    for bucket in range(first, stop):
+        prefetch(leases.leases[min(bucket + PREFETCHED_BUCKETS, stop - 1)])
+        lease = leases.leases[bucket]
+        while lease != NULL:
+            listed = ListedLease(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count)
+            out.put(<const uint8_t*>&listed, sizeof(listed))
+            lease = lease.chained
+    if out.length:
+        qsort(out.data, out.length // sizeof(ListedLease), sizeof(ListedLease), compare_ids)
+    return out.take()
 
 
 cdef inline void mark_changed(Leases leases, Lease* lease) noexcept nogil:

@@ -52,7 +52,11 @@ def load_system_state(records):
         ShardState())
     by_part = {name: [] for name in SystemState._fields}
     for pair in records:
-        by_part[part_of(pair[0])].append(pair)
+        name = part_of(pair[0])
+        if name == "leases":        # there may be too many to collect
+            state.leases.load((pair,))
+        else:
+            by_part[name].append(pair)
     for name, pairs in by_part.items():
         getattr(state, name).load(pairs)
     return state

@@ -277,10 +277,10 @@ class LmdbStore:
         self._fetching = self._fetcher.submit(self.get.fetch, wanted)
         self._fetching.add_done_callback(lambda _: self._post_to_loop(done))
 
-    def system_records(self) -> list[tuple[bytes, bytes]]:
-        """Return every session, idempotency key and lease as of the last completed checkpoint."""
+    def system_records(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield every session, idempotency key and lease as of the last completed checkpoint."""
         with self._environment.begin(db=self._sessions_db) as transaction, transaction.cursor() as cursor:
-            return list(cursor)
+            yield from cursor
 
     def leased(self) -> Iterator[tuple[bytes, int]]:
         """Yield each key that has a lease or a TTL, with its record's lease field. Reads the whole store."""

@@ -407,7 +407,7 @@ class _StoreChecker:
                 self._walk(walk, tree, what, content=self._content, trie=is_trie)
                 entries += tree.entries - (walk.links if is_trie and tree.root != NO_PAGE else 0)
             else:
-                self._walk(walk, tree, what, items=records[name])
+                self._walk(walk, tree, what, items=records[name], system=name == b"sessions")
         for page, what in walk.corruptions():
             result.corruptions.append(Corruption(page * meta.page_bytes, f"page {page} {what}"))
         if walk.corruption_count > len(walk.corruptions()):
@@ -425,14 +425,14 @@ class _StoreChecker:
 
     def _walk(
         self, walk: PageWalk, tree: Tree, what: str, *, numbers: bool = False, content: bool = False,
-        trie: bool = False, items: list[tuple[bytes, int, bytes]] | None = None,
+        trie: bool = False, items: list[tuple[bytes, int, bytes]] | None = None, system: bool = False,
     ) -> None:
         expected = (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
         before = walk.corruption_count
         found = (0, 0, 0, 0)
         if tree.root != NO_PAGE:
             *counts, digest = walk.walk(
-                tree.root, tree.depth, numbers=numbers, content=content, trie=trie, items=items
+                tree.root, tree.depth, numbers=numbers, content=content, trie=trie, items=items, system=system
             )
             found = (counts[0], counts[1], counts[2], counts[3])
             self._digest = (self._digest + digest) & NO_PAGE

@@ -8,7 +8,7 @@ from fastkv._core.codes import MANY_LEASES_MIN_VERSION, MAX_KEY_BYTES, OLD_LEASE
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.state.apply import Table
-from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
+from fastkv._core.state.leases import LISTED_LEASE, MAX_EXPIRED_PER_ENTRY
 from fastkv.codec.record import TTL_FLAG
 from tests.core.tables import apply, batch_of
 from tests.core.transactions import lease, status_of, time
@@ -31,6 +31,23 @@ def test_one_lease_too_many_is_refused() -> None:
     assert grant(1 << 30, MANY_LEASES_MIN_VERSION - 1) == Status.TOO_MANY_LEASES
     assert grant(100 * (OLD_LEASES + 1), MANY_LEASES_MIN_VERSION) == Status.OK
     assert grant(100 * (OLD_LEASES + 1), MANY_LEASES_MIN_VERSION) == Status.TOO_MANY_LEASES
+
+
+@pytest.mark.long
+def test_a_list_in_parts_misses_no_lease_while_the_table_grows() -> None:
+    def grant(thousands: int) -> None:
+        for _ in range(thousands):
+            table.apply(batch, 0, 1000, table.leases.count + 1)
+
+    table, batch = Table({}.get), batch_of([GRANT] * 1000)
+    table.set_limits(RequestLimits())
+    grant(1100)
+    parts = table.leases.pack_leases()
+    first = next(parts)
+    grant(100)
+    listed = {lease_id for part in (first, *parts) for lease_id, *_ in LISTED_LEASE.iter_unpack(part)}
+    assert len(first) < 1_100_000 * LISTED_LEASE.size
+    assert listed.issuperset(range(1, 1_100_001))
 
 
 @pytest.mark.parametrize(("version", "left"), [(MANY_LEASES_MIN_VERSION - 1, 0), (MANY_LEASES_MIN_VERSION, 5)])

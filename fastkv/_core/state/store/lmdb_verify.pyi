@@ -16,6 +16,7 @@ class PageWalk:
         depth: int,
         *,
         numbers: bool = False,
+        system: bool = False,
         content: bool = False,
         trie: bool = False,
         items: list[tuple[bytes, int, bytes]] | None = None,

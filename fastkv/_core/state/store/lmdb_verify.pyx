@@ -26,8 +26,8 @@ from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.internal_key cimport db_of, is_escaped
 from fastkv._core.invariant cimport invariant
 from fastkv._core.state.capacity.usage cimport Usage
-from fastkv._core.state.digest cimport OF_EXTENDED_KEY, OF_KEY, digest_bytes
-from fastkv._core.state.pages cimport HEAD_BYTES
+from fastkv._core.state.digest cimport OF_EXTENDED_KEY, OF_KEY, OF_LEASE, digest_bytes, digest_numbers
+from fastkv._core.state.pages cimport HEAD_BYTES, load_big_endian
 from fastkv._core.state.store.page_reader cimport BRANCHES, END_OF_FILE, Kind, LEAVES, PageReader, VALUES
 from fastkv._core.state.store.trie cimport CHUNK_BYTES, LINK_BYTES, NODE_BYTES, ROOT_BYTES, node_id_bytes
 
@@ -108,7 +108,7 @@ cdef class PageWalk:
     cdef readonly uint64_t used_count
     # State of the current walk.
     cdef int depth
-    cdef bint numbers, content, trie, is_out_of_memory
+    cdef bint numbers, content, trie, system, is_out_of_memory
     cdef object items
     cdef WriteBuffer leased
     cdef Usage usage
@@ -144,7 +144,7 @@ cdef class PageWalk:
 
     def walk(
         self, uint64_t root, int depth, *, bint numbers=False, bint content=False, bint trie=False, list items=None,
-        WriteBuffer leased=None, Usage usage=None,
+        WriteBuffer leased=None, Usage usage=None, bint system=False,
     ):
         """Verify a tree of `depth` levels. Return (branch pages, leaf pages, overflow pages, entries, digest sum).
 
@@ -152,7 +152,8 @@ cdef class PageWalk:
         `digest.pxd`). `items` collects (key, node flags, value) for each entry. `leased` collects the keys that have a
         lease field, in the format that `each_leased` decodes. `usage` counts the records.
 
-        With `trie`, the tree is verified as the `extended` tree, and those two omit the keys below a link.
+        With `trie`, the tree is verified as the `extended` tree, and those two omit the keys below a link. With
+        `system`, the leases are digested instead of collected: there may be millions.
 
         Raises MemoryError, which says nothing about the file.
         """
@@ -161,6 +162,7 @@ cdef class PageWalk:
         self.depth, self.numbers, self.content, self.items, self.leased = depth, numbers, content, items, leased
         self.branches = self.leaves = self.overflows = self.entries = self.digest = 0
         self.trie, self.links, self.link_balance, self.usage = trie, 0, 0, usage
+        self.system = system
         memset(self.node_id, 0, NODE_BYTES)
         if not 0 < depth <= LEVELS:
             self.report(root, WRONG_DEPTH, 0)
@@ -375,7 +377,9 @@ cdef class PageWalk:
             self.is_out_of_memory |= not self.usage.count_record(
                 db_of(key.at, key.nbytes) if self.trie else 0, key.at + prefix_bytes, key.nbytes - prefix_bytes,
                 value, nbytes, 1)
-        if self.items is not None:
+        if self.system and is_lease(key, nbytes):
+            self.digest += digest_lease(key, value, nbytes)
+        elif self.items is not None:
             with gil:
                 self.items.append((
                     PyBytes_FromStringAndSize(<const char*>key.at, key.nbytes),
@@ -437,6 +441,16 @@ cdef class PageWalk:
                 return False
             self.value, self.value_capacity = grown, total_bytes
         return self.read(VALUES, page, self.value, total_bytes)
+
+
+cdef inline bint is_lease(Key key, size_t nbytes) noexcept nogil:
+    """Return whether a system record is a valid lease. `leases.pyx` describes it."""
+    return key.nbytes == 9 and key.at[0] == ord("L") and (nbytes == 16 or nbytes == 24)
+
+
+cdef inline uint64_t digest_lease(Key key, const uint8_t* record, size_t nbytes) noexcept nogil:
+    cdef uint64_t owner = load_u64(record + 16) if nbytes > 16 else 0
+    return digest_numbers(load_big_endian(key.at + 1), load_u64(record), load_u64(record + 8), owner, OF_LEASE)
 
 
 cdef inline uint64_t prefix_digest(const uint8_t* node_id) noexcept nogil:
