@@ -13,6 +13,7 @@ import pytest
 
 from fastkv.config import NodeConfig, load_config
 from fastkv.config.memory_budget import SETTING_SHARES, MemoryBudget, usable_bytes
+from fastkv.errors import ConfigError
 
 MACHINE_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
@@ -51,6 +52,20 @@ resource.setrlimit(resource.RLIMIT_DATA, ({heap_mib} << 20, resource.getrlimit(r
 print(load_config(None, {{"KV_ETCD_PORT": "2379"}}, {{}}).history.bytes >> 20)
 """
     assert int(subprocess.check_output([sys.executable, "-c", code])) == history_mib
+
+
+@pytest.mark.parametrize(("memory", "watches"), [("256MiB", 16_384), ("1GiB", 65_536), ("64GiB", 262_144)])
+def test_the_default_number_of_watches_follows_the_budget(tmp_path: Path, memory: str, watches: int) -> None:
+    (tmp_path / "node.yaml").write_text(f"limits: {{memory_bytes: {memory}}}")
+    assert load_config(tmp_path / "node.yaml", {}, {}).limits.watches == watches
+
+
+def test_the_mirror_lowers_the_ceiling_of_values(tmp_path: Path) -> None:
+    text = "limits: {value_bytes: 300MiB, client_frame_bytes: 768MiB, http_body_bytes: 300MiB, peer_frame_bytes: 1GiB}"
+    text += "\nraft: {max_uncommitted_bytes: 1GiB}\n"
+    assert sizes(tmp_path, text)
+    with pytest.raises(ConfigError, match="with the PostgreSQL mirror"):
+        sizes(tmp_path, text + "storage: {engine: postgres}")
 
 
 def sizes(tmp_path: Path, text: str) -> dict[str, int]:

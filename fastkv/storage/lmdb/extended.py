@@ -111,9 +111,23 @@ class TrieReader:
                 child = value or self._transaction.get(entry_key, b"", db=self._tree)
                 child_start = start if first.startswith(chunk) else b""
                 child_end = end if last.startswith(chunk) else b""
-                yield from self._walk(child, [*path, chunk], child_start, child_end, reverse)
+                child_path = [*path, chunk]
+                if not child_start and not child_end:
+                    child = self._skip_single_links(child, child_path)
+                yield from self._walk(child, child_path, child_start, child_end, reverse)
             elif chunk >= first:
                 yield b"".join([*path, chunk]) if path else chunk, value
+
+    def _skip_single_links(self, node: bytes, path: list[bytes]) -> bytes:
+        """Descend while a node has nothing but one link, as most of a long key's do. Extend `path` accordingly."""
+        with self._transaction.cursor(db=self._tree) as cursor:
+            while cursor.set_range(node) and len(link := cursor.key()) > len(node) + CHUNK_BYTES:
+                child = cursor.value()
+                if cursor.next() and cursor.key().startswith(node):
+                    break
+                path.append(link[len(node) : -1])
+                node = child
+        return node
 
 
 def _split(key: bytes) -> list[bytes]:

@@ -27,7 +27,7 @@ def test_every_change_arrives_once_and_in_order_across_resumptions(seed: int, mo
     keys = [b"a", b"b", b"ba", b"bb", b"c"]
     interests = [
         ALL, WatchFilter(b"b"), WatchFilter(b"b", b"c"), WatchFilter(b"a", b"bb", True),
-        WatchFilter(b"b", b"", causes=2),
+        WatchFilter(b"b", b"", causes=2), WatchFilter(b"b\0", b"bb"),
     ]
     watchers: list[Watcher] = []
     ended = 0

@@ -102,7 +102,7 @@ cdef class Search:
         cdef KeyBuffer buffer
         cdef bytes items, last = None, first = internal(self.c.db, start), position = first
         cdef bytes end = key_bytes(to_internal_end(self.c.db, self.end, len(self.end), &buffer))
-        cdef bint more = first < end
+        cdef bint more = first < end, is_page = limit < UNLIMITED
         cdef Py_ssize_t count
         while more and limit > 0:
             items, count, last, more = workspace.table.scan_now(
@@ -113,6 +113,8 @@ cdef class Search:
             workspace.check_time()  # a scan may pass many deleted keys
             if is_lone_read(self.c):
                 workspace.began_s = 0
+            if is_page and self.found_bytes > self.c.reply.limit_bytes // 2:
+                break
         self.add_changed(first, position if more else end)
         return key_bytes(to_user(last, len(last))) if more else None
 

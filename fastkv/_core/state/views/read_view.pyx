@@ -7,7 +7,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.codes cimport MAX_SHORT_KEY_BYTES, RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key, compare_keys, key_bytes, to_user
 from fastkv._core.record cimport visible_bytes
@@ -17,7 +17,7 @@ from fastkv._core.state.memory.memtable cimport (
 
 cdef enum:
     MIN_GAP_KEYS = 32               # skipping a gap costs as much as reading this many deleted keys
-    VISITED_BYTES = 256             # reading this much of a long key costs as much as reading a short one
+    LINK_KEYS = 8                   # following a link of the store's trie costs as much as reading this many keys
 
 
 cdef class Gaps:
@@ -209,7 +209,7 @@ cdef class Merge:
         if key is None:
             return False
         self.key = key
-        self.view.examined_keys += 1 + len(key) // VISITED_BYTES
+        self.view.examined_keys += 1 + len(key) // (MAX_SHORT_KEY_BYTES + 1) * LINK_KEYS
         if self.older.key == key:
             found = self.older.record
             self.older.advance()
