@@ -115,6 +115,8 @@ async def _rank_sources(addresses: list[Address]) -> list[tuple[Address, int]]:
 
     def lag_ms(address: Address) -> int:
         status = statuses[str(address)]
-        return 0 if isinstance(status, FastKVError) else int(status.get("time_lag_ms", 0))
+        if isinstance(status, FastKVError):
+            return 0
+        return int(status.get("time_lag_ms", 0)) + int(status.get("time_offset_ms", 0))
 
     return [(address, lag_ms(address)) for address in sorted(addresses, key=rank)]

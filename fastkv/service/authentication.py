@@ -49,7 +49,7 @@ BUSY = "too many password checks in progress; try again"
 RETRYABLE_FAILURES = {USERS_NOT_LOADED: Status.NO_LEADER, BUSY: Status.OVERLOADED}
 """The status for each failure that says nothing about the credentials."""
 SPARE_CHECKS = 64
-"""A node queues this many more checks than its users have passwords, so only wrong passwords can fill the queue.
+"""A node queues one check for each password of a user, and this many others, so only wrong ones can be refused.
 
 A failed check keeps its place for a while, which limits guessing.
 """
@@ -107,6 +107,9 @@ class Authenticator:
         """The stored hash of each verified password, by the password's keyed hash."""
         self._pending: dict[bytes, list[AuthCallback]] = {}
         """The callbacks waiting for each password check. A browser sends several requests concurrently."""
+        self._reserved: dict[str, set[bytes]] = {}
+        """For each user, the checks that take no spare place."""
+        self._spare: set[bytes] = set()
         self._pool: ThreadPoolExecutor | None = None
         node.guard.on_auth_change = self.reload
         self.reload()
@@ -335,7 +338,7 @@ class Authenticator:
             on_result(self.caller_for(name), "")
         elif digest in self._pending:
             self._pending[digest].append(on_result)
-        elif len(self._pending) >= len(self._stored) + SPARE_CHECKS:
+        elif not self._take_place(name, digest):
             on_result(None, BUSY)
         else:
             self._pending[digest] = [on_result]
@@ -343,23 +346,41 @@ class Authenticator:
             checked = self._on_thread(partial(find_hash, hashes or ("",), password))
             checked.add_done_callback(partial(self._on_verified, name, password, hashes))
 
+    def _take_place(self, name: str, digest: bytes) -> bool:
+        """Take a place in the queue of checks, and return whether there was one."""
+        if len(self._reserved.get(name, ())) < len(self._passwords_of(name)):
+            self._reserved.setdefault(name, set()).add(digest)
+        elif len(self._spare) < SPARE_CHECKS:
+            self._spare.add(digest)
+        else:
+            return False
+        return True
+
+    def _finish_check(self, name: str, digest: bytes) -> list[AuthCallback]:
+        """Free a check's place, and return its callbacks."""
+        self._spare.discard(digest)
+        self._reserved.get(name, set()).discard(digest)
+        if not self._reserved.get(name):
+            self._reserved.pop(name, None)
+        return self._pending.pop(digest)
+
     def _on_verified(self, name: str, password: str, hashes: tuple[str, ...], done: asyncio.Future[str]) -> None:
         digest = self._digest(name, password)
         current = self._passwords_of(name)
         if not done.cancelled() and isinstance(done.exception(), MemoryError):
             log.warning("cannot check a password: %s; raise the node's memory limit", done.exception())
-            self._notify(digest, None, BUSY)
+            self._notify(name, digest, None, BUSY)
         elif not done.cancelled() and done.result() in current:
             self._verified[digest] = done.result()
-            self._notify(digest, self.caller_for(name), "")
+            self._notify(name, digest, self.caller_for(name), "")
         elif not done.cancelled() and not set(current) <= set(hashes):
-            for on_result in self._pending.pop(digest):     # a new hash may be of this password
+            for on_result in self._finish_check(name, digest):     # a new hash may be of this password
                 self._check_password(name, password, on_result)
         else:
-            asyncio.get_running_loop().call_later(FAILURE_DELAY_S, self._notify, digest, None, BAD_PASSWORD)
+            asyncio.get_running_loop().call_later(FAILURE_DELAY_S, self._notify, name, digest, None, BAD_PASSWORD)
 
-    def _notify(self, digest: bytes, caller: Caller | None, reason: str) -> None:
-        for on_result in self._pending.pop(digest):
+    def _notify(self, name: str, digest: bytes, caller: Caller | None, reason: str) -> None:
+        for on_result in self._finish_check(name, digest):
             on_result(caller, reason)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:

@@ -108,7 +108,8 @@ class StatusReports:
             "cluster": self._config.cluster.name,
             "leader": {"id": leader, "address": address} if leader else None,
             "health": self.health(),
-            "time_lag_ms": self._node.time.recorded_lag_ms,
+            "time_lag_ms": max(0, self._node.time.recorded_lag_ms - self._node.time.offset_ms),
+            "time_offset_ms": self._node.time.offset_ms,
             **({"shards": shards} if (shards := self._shards.summarize()) else {}),
         }
 

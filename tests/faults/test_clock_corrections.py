@@ -13,6 +13,7 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv.cli.import_export.follow.deadlines import held, held_field
 from fastkv.codec.commands import encode_command
 from fastkv.service.authentication import hash_token
+from fastkv.storage.time_lag import read_lag
 from fastkv.wire.transactions import ABSOLUTE_FLAG, TTL_FLAG
 from tests.cli.in_process import run
 from tests.e2e.backup_helpers import restored_cluster, save
@@ -196,7 +197,7 @@ def test_the_first_request_after_a_restart_with_the_right_clock_has_the_right_ti
 def test_downtime_still_counts_after_a_correction(tmp_path, clocks):
     with Cluster(tmp_path) as cluster:
         boot_and_correct(cluster, clocks)
-        eventually(lambda: all(node.status()["time_lag_ms"] < 0 for node in map(binary_client, cluster)))
+        eventually(lambda: all((read_lag(node.data_path) or 0) < 0 for node in cluster))
         for node in cluster:
             assert node.stop() == 0
         clocks.set_wall(HOUR_S)
@@ -222,6 +223,10 @@ def test_a_minority_s_clock_is_reported_and_not_followed(tmp_path, clocks):
             kv.put("timer", "v", ttl=2)
             eventually(lambda: not kv.get("timer"), within_s=120, what="longer than the delay of a correction")
         check_ttls(other)
+        done = run("export", "--format", "rdb", str(tmp_path / "dump.rdb"), "--endpoints", odd.endpoint)
+        assert done.exit_code == 0, done.output
+        with redis_client(other) as client:
+            assert client.pexpiretime("pending").to_bytes(8, "little") in (tmp_path / "dump.rdb").read_bytes()
 
 
 def test_tokens_expire_by_the_corrected_time(tmp_path, clocks):

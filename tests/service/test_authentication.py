@@ -76,7 +76,7 @@ def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch:
             assert await ask(users, basic(name, "guess")) == (None, BAD_PASSWORD)
         assert len(checked) == 3
         monkeypatch.setattr(authentication, "SPARE_CHECKS", -1)
-        assert await ask(users, basic("alice", "another")) == (None, BUSY)
+        assert await ask(users, basic("nobody", "another")) == (None, BUSY)
         users.close()
 
     asyncio.run(scenario())
@@ -92,7 +92,7 @@ def test_the_right_passwords_of_all_users_can_await_verification(monkeypatch: py
         answers = await asyncio.gather(*(ask(users, basic(name, name)) for name in names * 2))
         assert [caller and caller.name for caller, _ in answers] == names * 2
         guesses = await asyncio.gather(*(ask(users, basic(names[0], f"guess {number}")) for number in range(1000)))
-        assert [reason for _, reason in guesses].count(BAD_PASSWORD) == len(names) + authentication.SPARE_CHECKS
+        assert [reason for _, reason in guesses].count(BAD_PASSWORD) == 1 + authentication.SPARE_CHECKS
         users.close()
 
     asyncio.run(scenario())

@@ -98,7 +98,7 @@ class UserEdit:
             case b"on":
                 self._unresolved.pop("off", None)
             case b"off":
-                self._unresolved["off"] = _unsupported(rule, "every user is enabled: use 'resetpass' or ACL DELUSER")
+                self._unresolved["off"] = _unsupported(rule, "every user is enabled: use ACL DELUSER")
             case b"nopass":
                 self._remove_passwords()
                 self._unresolved["nopass"] = _unsupported(rule, "every user needs a password, token or certificate")

@@ -59,9 +59,9 @@ def write_rdb(
     target: Target | None,
     is_unportable: bool,
 ) -> None:
-    """Write all keys. `time_ms` and `wall_ms` are the cluster's Unix time and the wall clock at the same moment."""
+    """Write all keys. `time_ms` is the cluster's Unix time, and `wall_ms` the same moment for the file's reader."""
     offset_ms = stored_offset_ms(checkpoint.system_record(TIME_KEY))
-    # Adding only whole seconds of this node's difference keeps deadlines exact while the two clocks agree.
+    # Adding only whole seconds of the difference keeps deadlines exact while the two agree.
     skew_ms = int((wall_ms - time_ms) / 1000) * 1000
     writer = RdbWriter(write, _CheckpointPages(checkpoint), target=target, offset_ms=offset_ms + skew_ms)
     keys = leased = 0

@@ -45,7 +45,7 @@ def test_an_anonymous_client_may_only_authenticate(conn: Client) -> None:
 
 
 def test_a_password_that_was_not_checked_is_not_wrong(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(authentication, "SPARE_CHECKS", -100)
+    monkeypatch.setattr(authentication.Authenticator, "_take_place", lambda *_: False)
     for command in ("auth alice guess", "auth guess", "hello 3 auth alice guess"):
         assert str(conn(command)) == f"LOADING {authentication.BUSY}"
 
