@@ -34,6 +34,9 @@ GUARANTEES = {
         "faults/test_expiry.py::test_stale_statuses_and_a_restart_of_all_nodes_shorten_no_ttl",
         "faults/test_clocks.py::test_wall_clock_jumps_change_nothing",
     ],
+    "Absolute times follow the clocks of a majority": [
+        "faults/test_clock_corrections.py::test_a_boot_with_a_wrong_clock_leaves_no_wrong_time",
+    ],
     "An error says whether a write may have been applied": [NO_MAJORITY],
     "Another node dies": [KILLED_LEADER, "common/test_failover.py::test_a_killed_follower_is_shown_and_catches_up"],
     "The client's node dies": [

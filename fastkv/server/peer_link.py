@@ -55,7 +55,9 @@ COPIED_BYTES: Final = 65536
 BURST_BYTES: Final = 128 << 20
 """By how much the frames of one flush may exceed the output limit. Short forwarded writes can have long results."""
 OFFERED_BYTES = 4 << 20
-"""Best-effort frames are dropped while more than this is queued for a peer."""
+"""Best-effort frames are dropped while more than this is queued for a peer, except in a burst."""
+BURST_SHARE = 8
+"""The share of the largest frame that a burst may take. The messages of a transaction cannot wait for each other."""
 BUSY_MIN_VERSION = 6
 """Older nodes ignore BUSY, so they get no connection for it."""
 BACKPRESSURE_S = 1.0
@@ -184,7 +186,11 @@ class PeerLink(asyncio.Protocol):
         assert self._transport is not None, "called only on a ready link"
         queued_bytes = self._offered_bytes + self._transport.get_write_buffer_size()
         has_backlog = queued_bytes > OFFERED_BYTES // 2
-        if queued_bytes + offered_bytes <= OFFERED_BYTES or (not has_backlog and offered_bytes <= limit_bytes):
+        if not has_backlog:
+            self._backlog_since = None
+        is_burst = has_backlog and self.is_draining()
+        capacity_bytes = max(OFFERED_BYTES, limit_bytes // BURST_SHARE) if is_burst else OFFERED_BYTES
+        if queued_bytes + offered_bytes <= capacity_bytes or (not has_backlog and offered_bytes <= limit_bytes):
             self._offered_bytes += offered_bytes
             self._dropping = self._dropping and has_backlog
             return True

@@ -72,6 +72,11 @@ class ShardLink:
         except (OSError, ValueError) as error:
             raise FastKVError(f"invalid address, shards.password_file or certificate: {error}") from None
 
+    def retire(self) -> None:
+        """Use another node next time, but let the requests in flight finish."""
+        if self._connection is not None:
+            self._connection.retire()
+
     def close(self) -> None:
         """Disconnect."""
         if self._connection is not None:

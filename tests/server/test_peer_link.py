@@ -355,6 +355,23 @@ def test_the_frames_of_one_flush_are_bounded() -> None:
     run(scenario)
 
 
+def test_a_burst_that_cannot_wait_is_not_dropped_at_once(monkeypatch) -> None:
+    monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 3600)
+
+    async def scenario() -> None:
+        peer, events = Peer(), Events()
+        links = events.links(await peer.start())
+        links._output_limit_bytes = 64 * OFFERED_BYTES
+        links.start()
+        assert await events.next() == "b linked"
+        skipped = [links.offer(encode_publish(b"news", bytes(OFFERED_BYTES // 2 - 100))) for _ in range(10)]
+        assert skipped == [[]] * 8 + [["b"]] * 2
+        await links.close()
+        peer.server.close()
+
+    run(scenario)
+
+
 def test_publishers_wait_for_a_backlog_but_not_for_a_stuck_peer(monkeypatch, caplog) -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()

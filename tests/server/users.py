@@ -35,7 +35,8 @@ def known_users(*changes: dict[str, Any]) -> AuthDocument:
 
 
 def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
-    node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
+    time = SimpleNamespace(now_ms=now_ms, unix_ms=now_ms)
+    node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=time)
     node.ingress = SimpleNamespace(table=SimpleNamespace(logins={}))
     node.versions = SimpleNamespace(cluster=PROTOCOL_VERSION)
     logins = Logins(node, None, 3600)

@@ -147,7 +147,7 @@ def test_a_token_also_expires_for_authenticated_connections() -> None:
         assert bearer is not None
         assert user is not None
         assert bearer.has_permission("log")
-        node.time.now_ms = 1000
+        node.time.unix_ms = 1000
         await woken.wait()
         assert (bearer.has_permission("log"), user.has_permission("log"), closed.is_set()) == (False, True, True)
 

@@ -77,7 +77,7 @@ class StalenessTracker:
 
     def stamp(self, heartbeat: Message) -> None:
         """Tell a follower when, on its own clock, the commit index in a heartbeat was current."""
-        current_ns = self._commit_current_ns() if heartbeat.term == self._raft.term else _NEVER
+        current_ns = self._commit_current_ns(heartbeat.commit) if heartbeat.term == self._raft.term else _NEVER
         if current_ns != _NEVER:
             current_ns = self._time.peer_clocks.convert(heartbeat.to, current_ns)
         heartbeat.hint_index = max(current_ns, NO_TIME)
@@ -106,11 +106,11 @@ class StalenessTracker:
             marks.pop()     # without a mark, the age is only overstated
         marks.append((index, current_ns))
 
-    def _commit_current_ns(self) -> int:
+    def _commit_current_ns(self, commit_index: int) -> int:
         """Return the latest time at which this node is known to have been the leader, if it knows the commit index."""
         raft = self._raft
         state = raft.leader_state
-        if state is None or not state.knows_commit(raft.commit_index):
+        if state is None or not state.knows_commit(commit_index):
             return _NEVER
         if not raft.peers or state.leader_lease.is_valid(raft.now_ns):
             return raft.now_ns
@@ -121,7 +121,7 @@ class StalenessTracker:
         marks = self._marks
         while marks and marks[0][0] <= self._raft.applied_index:
             self._current_ns = max(self._current_ns, marks.popleft()[1])
-        if (current_ns := self._commit_current_ns()) != _NEVER:
+        if (current_ns := self._commit_current_ns(self._raft.commit_index)) != _NEVER:
             self._mark(self._raft.commit_index, current_ns)
         return self._ms_since(self._current_ns)
 

@@ -27,6 +27,9 @@ class Link(Protocol):
     async def request(self, ask: Ask, body: bytes = b"", timeout_s: float = TIMEOUT_S) -> bytes:
         """Send a SHARD request once, and return the response. Raise FastKVError, and use another node next time."""
 
+    def retire(self) -> None:
+        """Use another node next time, but let the requests in flight finish."""
+
     def close(self) -> None:
         """Disconnect. The next request goes to another node."""
 
@@ -94,7 +97,7 @@ class RemoteShard:
             except (FastKVError, ValueError) as error:
                 self._failure = str(error)
                 self._is_unavailable = isinstance(error, Unavailable)
-                self.link.close()
+                self.link.retire()      # a relayed message that fails makes the shard disconnect its subscribers
             if self.is_responding and self._missed_ns != self._reported_ns:
                 self._has_messages.set()
             if self.is_responding or not was_responding:       # a first failure may concern only one node
