@@ -36,6 +36,7 @@ from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transactio
 NO_LIMIT = 2**32
 TTL_FLAG = 2**63
 ABSOLUTE_FLAG = 2**62
+DISTANT_MS = 2**45
 OF_LEASE, OF_TIME, OF_KEY_COUNT, OF_COMPACTION = 6, 7, 10, 11
 LEASE_ID_STRIDE = 2**42
 RESULT_LIMIT, OLD_RESULT_LIMIT = 20 << 20, 4 << 20
@@ -46,6 +47,13 @@ HEAD = struct.Struct("<BQQ")
 HEAD_FORMAT = 0xC1
 ITEM_HEADER = struct.Struct("<HHI")
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
+
+
+def shift_deadline(lease: int, offset_ms: int) -> int:
+    """Add an offset to the deadline in a lease field, if it has one that is not distant."""
+    if not 0 < lease - TTL_FLAG < DISTANT_MS:
+        return lease
+    return TTL_FLAG + min(max(lease - TTL_FLAG + offset_ms, 1), DISTANT_MS - 1)
 
 
 class Record(NamedTuple):
@@ -63,6 +71,10 @@ class Record(NamedTuple):
 
     def encode(self) -> bytes:
         return self.header() + self.value
+
+    def in_unix_time(self, offset_ms: int) -> Record:
+        """Return the record with its deadline as clients see it."""
+        return self._replace(lease=shift_deadline(self.lease, offset_ms))
 
     def visible(self) -> Record:
         """Return what clients see: only a string has a value."""
@@ -131,7 +143,7 @@ class State:
     def get(self, key: bytes, db: int = 0) -> bytes | None:
         """Return a record as clients receive it."""
         found = self.databases[db].get(key)
-        return None if found is None else found.visible().encode()
+        return None if found is None else found.visible().in_unix_time(self.offset_ms).encode()
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> bytes:
         """Apply the entries and return their encoded results."""
@@ -282,10 +294,11 @@ class State:
             if old is not None and old.lease and (kind in KEEPS_LEASE or keeps & KEEP_LEASE):
                 lease = old.lease
             elif lease is not None and lease >= TTL_FLAG:
-                lease = lease - ABSOLUTE_FLAG if lease & ABSOLUTE_FLAG else (lease + self.time_ms) % 2**64
+                absolute = shift_deadline(lease - ABSOLUTE_FLAG, -self.offset_ms)
+                lease = absolute if lease & ABSOLUTE_FLAG else (lease + self.time_ms) % 2**64
             elif lease is not None and lease not in self.leases:
                 return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
-        payload = change.payload_for(old.encode() if old else b"")
+        payload = change.payload_for(old.in_unix_time(self.offset_ms).encode() if old else b"")
         cause = Cause.CHANGED if change.value is not None else Cause.DELETED
         self.change(cause, db, key, change.value, lease or 0, key_type)
         created = FrameFlag.CREATED if old is None else 0
@@ -503,7 +516,7 @@ class State:
         return parts | counts | compaction
 
     def view(self, db: int = 0) -> StateCopy:
-        return StateCopy(dict(self.databases[db]), self.revision)
+        return StateCopy(dict(self.databases[db]), self.revision, self.offset_ms)
 
 
 def db_of(part: Compare | Step, enclosing: int) -> int:
@@ -519,8 +532,9 @@ def command_of(step: Step, enclosing_db: int) -> Command:
 class StateCopy:
     """A view of one database at one revision."""
 
-    def __init__(self, records: dict[bytes, Record], revision: int) -> None:
+    def __init__(self, records: dict[bytes, Record], revision: int, offset_ms: int = 0) -> None:
         self.records = records
+        self.offset_ms = offset_ms
         self.revision = revision
 
     def items(self, start: bytes = b"", end: bytes = b"", reverse: bool = False) -> list[tuple[bytes, Record]]:
@@ -535,7 +549,7 @@ class StateCopy:
         for key, record in self.items(start, end, reverse):
             if count == limit or len(page) >= limit_bytes > 0:
                 return page, count, last, True
-            page += encode_item(key, record, keys_only)
+            page += encode_item(key, record.in_unix_time(self.offset_ms), keys_only)
             count, last = count + 1, key
         return page, count, last, False
 

@@ -126,8 +126,7 @@ class KeptPops:
         parameters = members(world)[0].node.parameters
         ticks = 2 * (parameters.status_expiry_ticks + parameters.status_ticks)
         world.events.run(world.events.now + int(ticks * plan.tick_us / plan.clock_rates[0]))
-        empty_lists(world)
-        self._check_elements(rest=ELEMENT.findall(self.clients[0].requests[-1].payload))
+        self._check_elements(rest=ELEMENT.findall(empty_lists(world)))
         if busy := [process.node_id for process in members(world) if process.node.pop_recovery.busy]:
             raise Violation(f"{busy} are idle and still have pops to release or return")
         return {pop.key for pop in self.pops if pop.is_given_back and pop.process.alive}    # markers that refuse a pop

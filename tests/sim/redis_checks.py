@@ -288,19 +288,25 @@ def check_blocked_clients(world: World) -> None:
         raise Violation(f"{waiting} commands wait on the leader, and the clients wait for {blocked}")
 
 
-def empty_lists(world: World) -> None:
-    """Cancel the blocked commands, then read the lists a last time and delete them."""
+def empty_lists(world: World) -> bytes:
+    """Cancel the blocked commands, then read the lists a last time and delete them. Return the reply to the read."""
     for client in world.redis_clients:
         client.cancel()
     world.settle()
     client, keys = world.redis_clients[0], [*QUEUES, PAGED]
-    commands = [*([b"LRANGE", key, b"0", b"-1"] for key in keys), *([b"DEL", key] for key in keys)]
-    while True:
-        client.send(members(world)[0], commands, is_transaction=True)
-        world.settle()
-        if client.requests[-1].status == Status.OK:
-            break
+
+    def execute(commands: list[list[bytes]]) -> bytes:
+        while True:
+            client.send(members(world)[0], commands, is_transaction=True)
+            world.settle()
+            if client.requests[-1].status == Status.OK:
+                return client.requests[-1].payload
+
+    # Separately, because a deletion with an unknown outcome would take the reply with it.
+    rest = execute([[b"LRANGE", key, b"0", b"-1"] for key in keys])
+    execute([[b"DEL", key] for key in keys])
     _wait_until_forgotten(world)
+    return rest
 
 
 def check_nothing_left(world: World, model: State, *, allowed: set[bytes]) -> None:

@@ -148,7 +148,8 @@ def explains(model: State, request: Request) -> bool:
         if revision > model.revision:
             return False
         changes = [one for one in model.events if one.key == key and one.db == request.db and one.revision <= revision]
-        record = changes[-1].record.encode() if changes and changes[-1].record is not None else None
+        last = changes[-1].record if changes else None
+        record = None if last is None else last.in_unix_time(model.offset_ms).encode()
     return (request.status, request.payload) == ((Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record))
 
 
