@@ -20,9 +20,10 @@ from typing import TYPE_CHECKING, cast
 
 from fastkv.api.etcd.message_budget import MessageBudget
 from fastkv.api.etcd.schema import Method
-from fastkv.api.http.protocol import HttpProtocol
+from fastkv.api.http.protocol import HttpProtocol, State
 from fastkv.api.http.request import LongLivedResponse, Request
 from fastkv.api.http.responses import HttpError
+from fastkv.api.http.server import TIME_LIMITS_S
 from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.api.receive_budget import LARGE_BYTES
 from fastkv.service.slices import is_over
@@ -113,6 +114,7 @@ class WebSocket:
         """The size of the message that the call is working on."""
         self._budget = MessageBudget(self.connection.server, self._continue, self._time_out)
         self._is_scheduled = False
+        self._first_message_timer: asyncio.TimerHandle | None = None
 
     def accept(self) -> None:
         """Respond to the handshake. Raise HttpError if it is invalid."""
@@ -125,6 +127,8 @@ class WebSocket:
         request.streaming = True
         request.has_waited = True
         request.long_lived = self
+        # The client authenticates with its first message, and until then is no better than an idle connection.
+        self._first_message_timer = asyncio.get_running_loop().call_later(TIME_LIMITS_S[State.IDLE], self._close_unused)
         request.send(response)
 
     # -- called by the connection --------------------------------------------------------------------------------------
@@ -160,6 +164,7 @@ class WebSocket:
         self._messages.clear()
         self._frames.fail(_ABNORMAL)    # it sends nothing, and discards an incomplete frame
         self._budget.release()
+        self._stop_first_message_timer()
         self._on_body = None
         if self.long_lived is not None:
             self.long_lived.cancel()
@@ -224,6 +229,7 @@ class WebSocket:
             return
         on_body = self._on_body if self._messages else None
         if on_body is not None:
+            self._stop_first_message_timer()
             self._on_body = None
             self.body = b"\n".join(self._messages)
             self._body_bytes = len(self.body)
@@ -233,6 +239,15 @@ class WebSocket:
             self._close(_TRY_AGAIN_LATER, "too much request data is buffered; retry")
         elif on_body is not None:
             on_body()
+
+    def _stop_first_message_timer(self) -> None:
+        if self._first_message_timer is not None:
+            self._first_message_timer.cancel()
+            self._first_message_timer = None
+
+    def _close_unused(self) -> None:
+        if not self.finished and self._undelivered_bytes <= LARGE_BYTES:    # a large message has its own timeout
+            self._close(_POLICY_VIOLATION, "timed out waiting for the first message")
 
     def _time_out(self) -> None:
         if not self._messages:      # otherwise the node has stopped reading

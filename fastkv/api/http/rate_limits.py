@@ -67,6 +67,8 @@ class _Part:
     def finish_now(self) -> None:
         """Begin or refuse the request, because its client may have given up."""
         self._request.resume(self._begin)
+        if self._request.long_lived is not None:    # such as a watch, which would keep the connection open
+            self._request.long_lived.finish_now()
 
     def cancel(self) -> None:
         """Stop waiting."""

@@ -164,6 +164,7 @@ class Request:
         "has_waited",
         "headers",
         "http_1_0",
+        "is_abandoned",
         "is_barrier",
         "is_forwarded",
         "is_held",
@@ -224,6 +225,7 @@ class Request:
         """Where its stream continues after the output so far. A handler that finds one at its start resumes there."""
         self.is_barrier = False
         """Whether it may reach its shard late, so that later writes must wait for it."""
+        self.is_abandoned = False
         self.is_held = False
         """Whether it waits for a rate limit or for its turn, and later requests with it. `resume` ends that."""
         self.queued: Steps | None = None
@@ -300,6 +302,7 @@ class Request:
 
     def abandon(self) -> None:
         """Handle a closed connection. A stream or a wait ends now; other requests end with their result."""
+        self.is_abandoned = True
         if self.finished or not (self.streaming or self.long_lived or self.is_held):
             return
         if self.long_lived is not None:
@@ -436,6 +439,9 @@ class Request:
 
     def send(self, data: bytes, then: Callable[[], None] | None = None) -> None:
         """Send the next part of the stream. `then` is called when the connection is ready for more."""
+        if self.is_abandoned:       # it has become a stream or a wait since, and no connection would continue it
+            self.abandon()
+            return
         self.output += self._framed(data)
         self.produce = then
         if self.queued is not None:

@@ -132,7 +132,7 @@ ROUTES: dict[bytes, Route] = {
     b"/livez": _route(GET=("livez", cluster.livez, Scope.ONE)),
     b"/readyz": _route(GET=("readyz", cluster.readyz, Scope.ONE)),
     b"/metrics": _route(GET=("metrics", cluster.metrics, Scope.ONE)),
-    **{path: _route(GET=("console", console.page, Scope.ONE)) for path in console.BY_PATH},
+    **dict.fromkeys(console.BY_PATH, _route(GET=("console", console.page, Scope.ONE))),
 }
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """Health probes. Load balancers and orchestrators call these without authenticating."""

@@ -16,6 +16,8 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 from fastkv.api.etcd import auth, errors
+from fastkv.api.http.protocol import State
+from fastkv.api.http.server import TIME_LIMITS_S
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.gateway import b64, fetch, post
 from tests.framework.clients import ADMIN
@@ -241,6 +243,16 @@ def test_removing_a_user_ends_its_sockets_even_before_their_first_message(secure
         assert receive(link)["error"]["message"] == auth.REVOKED.text
         assert close_code(link) == 1000
         assert ask(put, key=b64(b"k"))["message"] == errors.INVALID_TOKEN.text
+
+
+def test_only_a_socket_without_any_message_is_closed_as_idle(tmp_path, monkeypatch):
+    with running_cluster(tmp_path, 1, etcd=True, in_process=True) as (node,):
+        monkeypatch.setitem(TIME_LIMITS_S, State.IDLE, 3.0)
+        with opened(node.etcd_url) as used:
+            assert "error" not in ask(used, **watch(b"first"))
+            with opened(node.etcd_url) as silent:
+                assert close_code(silent) == 1008
+            assert "error" not in ask(used, **watch(b"second"))
 
 
 def test_a_stopping_node_closes_its_sockets(tmp_path):

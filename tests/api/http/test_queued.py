@@ -55,6 +55,20 @@ def test_a_waiting_request_ends_with_its_connection(stalled):
     assert len(held) == SLOTS
 
 
+def test_a_stream_whose_client_left_before_its_first_page_frees_its_place(stalled):
+    api, held = stalled
+    limiter = api.service.addresses.of("127.0.0.1")
+    for number in range(3):
+        assert api.request("PUT", f"/kv/a{number}", bytes(600_000)).status == 201
+    with api.connect() as connection:
+        connection.sendall(get("/kv?prefix=a", "Accept: application/x-ndjson"))
+        api.until(lambda: held)
+        api.node.call(lambda: [each.abort() for each in list(api.server.connections)])
+    api.until(lambda: not api.server.connections)
+    api.node.call(held[0])
+    api.until(lambda: not limiter.in_flight)
+
+
 def test_a_write_does_not_overtake_one_that_waits(api):
     body = b'{"then": [{"put": {"key": "k", "value": "first"}}, {"scan": {"prefix": "k"}}]}'
     with api.connect() as connection:
