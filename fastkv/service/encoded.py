@@ -236,6 +236,7 @@ def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
 
 def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[None]:
     """List all leases, and yield between large steps."""
+    unix_ms = now_ms + leases.offset_ms
     parts = []
     for packed in leases.pack_leases():
         parts.append(LISTED_LEASE.iter_unpack(packed))
@@ -249,7 +250,7 @@ def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[N
         count += len(some)
         if len(some) == CHUNK_ITEMS:
             yield
-    deliver(Status.OK, 0, 0, b"".join([encode_leases_header(now_ms, count, 0), *chunks]))
+    deliver(Status.OK, 0, 0, b"".join([encode_leases_header(unix_ms, count, 0), *chunks]))
 
 
 def _deliver_lease(caller: Caller, db: int, unix_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:
