@@ -102,10 +102,10 @@ def test_an_exception_ends_the_span_too(api: HttpApi, traced: Traced) -> None:
 def test_a_client_that_leaves_within_a_stream_ends_its_span_and_is_counted(
     api: HttpApi, traced: Traced, waits_for: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    def abort_before_the_second_page(*arguments: object) -> object:
+    def abort_before_the_second_page(*arguments: object, **options: object) -> object:
         if waits_for == "the node" and scan.call_count == 2:
             next(iter(api.server.connections)).abort()
-            return api.node.loop.call_later(0.01, scan, *arguments)
+            return api.node.loop.call_later(0.01, lambda: scan(*arguments, **options))
         return mock.DEFAULT
 
     api.fill(map(str, range(2000)), b"v" * 10_000)

@@ -311,6 +311,7 @@ def test_commands_find_no_lease_on_any_shard(two):
 
 @e2e
 @case_of(COMMANDS_ON_ALL, "role set", "role list", "role remove", "user set", "user list", "user remove")
+@case_of(COMMANDS_ON_ALL, "user add-password", "user remove-password")
 @case_of(COMMANDS_ON_ALL, "token create", "token list", "token remove")
 def test_commands_on_users_cover_all_shards(two):
     at_b = "--endpoints", two.b.endpoint
@@ -320,6 +321,9 @@ def test_commands_on_users_cover_all_shards(two):
     for kind, text in ("roles", "readers"), ("users", "readers"), ("tokens", "nightly"):
         two.wait_for_access(kind, text, is_present=True)
         assert text in two.done(f"{kind[:-1]} list", *at_b)
+    for action, count in ("add", 1), ("remove", 0):
+        two.done(f"user {action}-password ada", *at_b, stdin=b"a long new password\n")
+        assert [users["ada"]["passwords"] for users in two.access("users")] == [count, count]
     (token,) = two.access("tokens")[0]
     for kind, name in ("tokens", token), ("users", "ada"), ("roles", "readers"):
         two.done(f"{kind[:-1]} remove {name}", *at_b)

@@ -212,13 +212,13 @@ def test_a_transaction_that_is_rolled_back_keeps_the_pages():
     engine("RPUSH", "k", *pushed)
     apply_native(engine, *transaction([], [do(Opcode.DELETE, b"k"), do(Opcode.PUT, b"x", lease=99)], []))
     apply_native(engine, Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"other", b"v"))
-    assert engine.multi("DEL k", ["SET", b"x" * 5000, "v"]).startswith(b"-ERR key length")
+    assert engine.multi("DEL k", ["SET", b"x" * 70_000, "v"]).startswith(b"-ERR key length")
     assert stored_list(engine) == pushed
 
 
 def open_engine(opened: OpenStore) -> LocalEngine:
     store, meta = opened.store, opened.store.meta
-    state = meta.revision, meta.key_count, meta.state_hash, store.system_records()
+    state = meta.revision, meta.key_count, meta.state_hash, list(store.system_records())
     return LocalEngine(tables=[Table(store.get, *state, store_view=store.view) for _ in range(2)])
 
 
