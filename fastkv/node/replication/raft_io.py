@@ -63,5 +63,5 @@ class RaftSender:
         if self._raft.next_ready.send_now:
             self.send(self._raft.take_messages())
             self.flush()
-            if not self._staleness.is_published and not self._raft.has_ready():
+            if self._staleness.has_news and not self._raft.has_ready():
                 self._staleness.publish()

@@ -48,6 +48,7 @@ class StalenessTracker:
         """When the last pause began, and until when received messages may predate it."""
         self._current_ns = _NEVER
         """The applied state has every write that was acknowledged before this time."""
+        self._published_current_ns = _NEVER
         self._marks: deque[tuple[int, int]] = deque()
         """Commit indexes that are not applied yet, each with the time at which it was current."""
         self.publish()
@@ -66,11 +67,19 @@ class StalenessTracker:
         """Whether `publish` would change nothing that matters."""
         return self._raft.now_ns - self._published_ns < 1_000_000 and self._reported_ms() == self._published_ms
 
+    @property
+    def has_news(self) -> bool:
+        """Whether to publish between pumps. The ingress counts on by itself, so waiting only overstates the age."""
+        if self._raft.leader_state is None:     # each read round has a heartbeat
+            return self._current_ns - self._published_current_ns >= self._backlog_ns // 4
+        return not self.is_published
+
     def publish(self) -> None:
         """Publish the age to the ingress, which serves stale reads itself."""
         if not self.is_published:
             self._ingress.age_ms = self._published_ms = self._reported_ms()
             self._ingress.age_measured_ns = self._published_ns = self._raft.now_ns
+            self._published_current_ns = self._current_ns
 
     def _reported_ms(self) -> int:
         return UNKNOWN_AGE_MS if self._time.is_standby else self.age_ms()       # a standby's source has the writes
