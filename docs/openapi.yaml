@@ -761,14 +761,14 @@ paths:
                   properties:
                     add: {type: string, enum: [password]}
                     name: {$ref: "#/components/schemas/Name"}
-                    password: {type: string}
+                    password: {type: string, minLength: 1}
                 - type: object
                   required: [remove, name, password]
                   additionalProperties: false
                   properties:
                     remove: {type: string, enum: [password]}
                     name: {$ref: "#/components/schemas/Name"}
-                    password: {type: string}
+                    password: {type: string, minLength: 1}
                 - type: object
                   required: [set, name]
                   additionalProperties: false

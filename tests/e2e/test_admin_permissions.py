@@ -25,6 +25,8 @@ REDIS_ADMIN = {
     "config|resetstat": ("members",),
     "client|pause": ("members", "0"),
     "client|unpause": ("members",),
+    "acl|deluser": ("users", "nobody"),
+    "acl|setuser": ("users", "nobody", "on", "+@all"),
     "acl|dryrun": ("users", "app", "ping"),
     "acl|list": ("users",),
     "acl|log": ("users",),
@@ -124,7 +126,7 @@ def test_redis_commands(node: Node, name: str) -> None:
         with pytest.raises(redis.ResponseError, match=r"(?i)unknown|not allowed"):
             app.eval("return redis.call(unpack(ARGV))", 0, *words)
         assert [admin.script_exists(script), admin.exists("written")] == [[True], 0]
-        assert admin.execute_command(*words)
+        assert admin.execute_command(*words) is not None
         assert admin.pipeline().execute_command(*words).execute()
 
 

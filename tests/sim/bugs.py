@@ -616,7 +616,10 @@ def _() -> AbstractContextManager[Any]:
 
 @bug("ready-while-behind", "a node is ready although it is still catching up")
 def _() -> AbstractContextManager[Any]:
-    return mock.patch.object(ReadinessTracker, "_reached_index", return_value=1 << 60)
+    def advance_round(self: ReadinessTracker) -> None:
+        self._current_ms = self._now_ms
+
+    return mock.patch.object(ReadinessTracker, "_advance_round", advance_round)
 
 
 @bug(
