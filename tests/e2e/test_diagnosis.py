@@ -11,6 +11,8 @@ from urllib.request import urlopen
 import pytest
 import redis
 from click.testing import CliRunner
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import fastkv
 from fastkv.chaos.ports import HOST, free_ports
@@ -137,15 +139,18 @@ def test_usage_adds_up_to_the_live_bytes(cluster):
 
 def test_a_new_rate_limit_applies_to_open_connections(cluster):
     node, other = cluster.followers()
-    with redis.Redis(port=node.raft_port) as client, EtcdClient(node.etcd_url) as etcd:
+    with redis.Redis(port=node.raft_port, retry=Retry(NoBackoff(), 0)) as client, EtcdClient(node.etcd_url) as etcd:
+
+        def is_refused():
+            try:
+                return client.get("k") is not None
+            except redis.RedisError:
+                return True
 
         def refusals():
-            pipeline = client.pipeline(transaction=False)
-            for _ in range(50):
-                pipeline.echo("x")
-            replies = pipeline.execute(raise_on_error=False)
+            by_redis = [is_refused() for _ in range(20)]        # a pipeline would wait instead
             by_etcd = [error_of(etcd, "KV/Range", key=b"k") for _ in range(20)]
-            return replies != [b"x"] * 50, any(by_etcd), any(node.get("k")[0] != 404 for _ in range(20))
+            return any(by_redis), any(by_etcd), any(node.get("k")[0] != 404 for _ in range(20))
 
         assert refusals() == (False, False, False)
         assert other.request("POST", "/cluster/settings", b'{"limits.address_requests_per_s": 3}')[0] == 200
