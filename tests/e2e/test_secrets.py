@@ -18,7 +18,7 @@ SECRET = "QZQXJX"
 PASSWORD = f"right-{SECRET}"
 BASIC = b64encode(f"admin:{PASSWORD}".encode()).decode()
 REFUSED_COMMANDS = [
-    "AUTH S", "AUTH S admin", "HELLO 3 AUTH admin S", "HELLO S", "HELLO 2 S", "S", "ACL S", "ACL SETUSER bob >S",
+    "AUTH S", "AUTH S admin", "HELLO 3 AUTH admin S", "HELLO S", "HELLO 2 S", "S", "ACL S", "ACL SETUSER bob >S off",
     "CONFIG SET requirepass S", "MIGRATE 127.0.0.1 0 k 0 1 AUTH S", "SENTINEL SET fastkv auth-pass S",
 ]  # fmt: skip
 
@@ -59,6 +59,7 @@ def send_over_the_binary_protocol(node):
 
 
 def send_as_redis_client(client):
+    assert client.execute_command("ACL", "SETUSER", "dave", "on", f">{SECRET}", "+@all")
     for command in REFUSED_COMMANDS:
         words = [word.replace("S", SECRET) if word in ("S", ">S") else word for word in command.split()]
         with pytest.raises((redis.ResponseError, redis.AuthenticationError)):

@@ -29,6 +29,8 @@ def test_from_nothing_to_a_closed_cluster(tmp_path: Path) -> None:
         shell = Shell(tmp_path, {"FASTKV_PASSWORD": PASSWORD})
         shell.type(ACTIVATE)
         cluster.config.write_text(localize(SETTINGS, cluster, "node-1"))
+        (tmp_path / "old.txt").write_text(f"{PASSWORD}\n")
+        (tmp_path / "new.txt").write_text("battery staple\n")
         for command in console_commands("security.md"):
             if command.startswith("fastkv config check"):
                 copy_certificates(cluster)
