@@ -41,5 +41,8 @@ class ShardLink:
             raise Unavailable("no response") if status is None else error_for(status, response.decode())
         return response
 
+    def retire(self):
+        self.close()
+
     def close(self):
         """Do nothing: there is no connection."""
