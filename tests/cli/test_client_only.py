@@ -58,6 +58,8 @@ def test_certificates_are_created(installed: ClientOnly) -> None:
         ("snapshot save --archive", ". --directory . --keep 1 --endpoints 127.0.0.1:1"),
     ],
 )
+@pytest.mark.long
+@pytest.mark.sample
 def test_server_commands_explain_what_is_missing(installed: ClientOnly, command: str, arguments: str) -> None:
     status, output, errors = installed.run(*command.split(), *arguments.split())
     assert (status, output) == (1, "")

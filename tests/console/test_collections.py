@@ -54,6 +54,8 @@ def test_collections_are_shown_paged_and_deleted(cluster: Cluster, page: Page) -
 
 
 @pytest.mark.parametrize(("kind", "end", "suffix"), [("list", "Tail", ""), ("stream", "Newest", "-1")])
+@pytest.mark.long
+@pytest.mark.sample
 def test_a_collection_opens_at_either_end_or_at_a_position(node, page, kind, end, suffix):
     def add(*numbers):
         for number in numbers:

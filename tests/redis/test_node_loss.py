@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 PATIENCE_S = 60
 
 
+@pytest.mark.long
 def test_sentinel_clients_leave_a_node_that_is_cut_off(tmp_path: Path, modules: Path) -> None:
     with running_cluster(tmp_path, proxied=True, extra=FAST_ELECTIONS) as cluster:
         sentinel = redis.sentinel.Sentinel([("127.0.0.1", node.raft_port) for node in cluster])
@@ -78,6 +79,7 @@ def test_a_dead_node_gets_its_scripts_back(cluster: Cluster, nodes: list[redis.R
             assert client.script_exists(sha) == [False]
 
 
+@pytest.mark.long
 def test_the_sentinel_port_identifies_as_a_sentinel(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_cluster(tmp_path, 1, extra=f"server: {{sentinel_port: {port}}}\n"), redis.Redis(port=port) as direct:
@@ -103,6 +105,7 @@ def first_reply(connection: socket.socket, request: bytes) -> bytes:
     return connection.recv(1024)
 
 
+@pytest.mark.long
 def test_silent_connections_stay_until_their_place_is_needed(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra="limits: {connections: 16}\n") as cluster:
         address = ("127.0.0.1", cluster.leader().raft_port)

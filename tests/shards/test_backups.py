@@ -78,6 +78,7 @@ def test_a_backup_of_one_shard_says_so(deployment, tmp_path):
     assert "not to 'b'" in deployment.refusal("shard", "backup", "--directory", tmp_path, "--cluster", "b")
 
 
+@pytest.mark.long
 def test_a_dead_shard_fails_the_backup_and_costs_no_other(deployment, backups):
     a, b = deployment.start(a=1, b=1)
     nightly = ("--directory", backups, "--keep", 1, "--endpoints", a.endpoints, "--timeout", 3)
@@ -144,7 +145,6 @@ def test_a_shard_that_has_lost_its_data_is_not_backed_up(deployment, backups, co
 
 
 @pytest.mark.long
-@pytest.mark.sample
 def test_the_shipped_timer_follows_a_cluster_through_init_and_a_split(tmp_path, backups):
     unit = (DEPLOY / "systemd/fastkv-backup.service").read_text()
     command = re.search(r"^ExecStart=\S+ (.*)", unit, re.MULTILINE)[1]
@@ -251,6 +251,7 @@ def test_a_new_shard_prunes_only_its_own_archive(tmp_path, backups, command):
         assert deployment.run("get", LOW, "--endpoints", restored.endpoints).strip() == "wanted"
 
 
+@pytest.mark.long
 def test_clusters_with_one_name_share_a_directory_and_an_archive(tmp_path, backups):
     archive = tmp_path / "archive"
     with Deployment(tmp_path, settings=archiving(archive)) as deployment:

@@ -51,6 +51,7 @@ def test_a_cluster_in_use_becomes_the_first_shard_and_returns(deployment):
         assert (etcdctl(), client.mset({LOW: 1, HIGH: 1})) == (str(count), True)
 
 
+@pytest.mark.long
 def test_shards_need_only_a_user_with_the_permission_backup_on_the_first(tmp_path):
     with Deployment(tmp_path, secure=True, settings={"shards": {"user": "shards"}}) as deployment:
         a, b = deployment.add("a"), deployment.add("b")
@@ -66,6 +67,7 @@ def test_shards_need_only_a_user_with_the_permission_backup_on_the_first(tmp_pat
             assert messages(subscriber, 1) == [b"hello"]
 
 
+@pytest.mark.long
 def test_a_shard_without_a_majority_stops_only_its_own_slots(deployment):
     a, b = deployment.start(a=1, b=3)
     assert "never merge" in deployment.refusal("shard", "init", "--undo", a.endpoints)
@@ -86,6 +88,7 @@ def test_a_shard_without_a_majority_stops_only_its_own_slots(deployment):
         assert kv.incr(HIGH, timeout=60) == 1
 
 
+@pytest.mark.long
 def test_one_shard_is_restored_from_before_its_split(deployment):
     (a,) = deployment.start(a=1)
     with deployment.client() as kv:
@@ -103,6 +106,8 @@ def test_one_shard_is_restored_from_before_its_split(deployment):
 
 
 @pytest.mark.parametrize("where", ["here", "elsewhere"])
+@pytest.mark.long
+@pytest.mark.sample
 def test_all_shards_are_restored_beside_the_running_ones(deployment, tmp_path, where):
     old, new = deployment.start(a=1, b=1), [deployment.add("a2"), deployment.add("b2")]
     with deployment.client() as kv:
@@ -150,7 +155,6 @@ def test_all_nodes_restart_in_turn_without_a_failed_write(deployment):
 
 
 @pytest.mark.long
-@pytest.mark.sample
 @pytest.mark.parametrize("flags", [["--nodes", "1", "--secure"], []])
 def test_shards_on_one_machine(tmp_path, flags):
     local = Fastkv(tmp_path)

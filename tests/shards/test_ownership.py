@@ -34,6 +34,7 @@ def follow(deployment, advice, monkeypatch):
         deployment.run(*shlex.split(command))
 
 
+@pytest.mark.long
 def test_a_restored_shard_takes_only_the_slots_of_a_shard_that_is_declared_destroyed(deployment, monkeypatch):
     a, b, d, a2 = split_and_lose_the_source(deployment, a=1, b=1)
     init = ["shard", "init", a2.endpoints, b.endpoints]

@@ -35,6 +35,7 @@ def careless_deploy(deployment):
     return f"{command} snapshot restore - {node} $FLAGS; ({command} serve {node} >/dev/null 2>&1 &)"
 
 
+@pytest.mark.long
 def test_nodes_that_already_run_are_not_taken_for_restored_ones(deployment, tmp_path):
     deployment.start(a=1, b=1)
     deployment.run("put", LOW, "1")
@@ -74,6 +75,7 @@ def test_a_second_restore_never_serves_the_data_of_the_first(deployment, tmp_pat
             deployment.attempt("cluster", "stop", "--data-dir", cluster.directory / "data")
 
 
+@pytest.mark.long
 def test_finish_takes_only_the_standby_and_ends_the_split(deployment):
     (a, b), d = deployment.start(a=1, b=1), deployment.add("d", limits={"databases": 2})
     deployment.begin(a, d).start()
@@ -161,6 +163,7 @@ def test_cancel_reaches_the_source_from_its_standby(deployment):
     assert deployment.status()["a"]["state"] == "serving"
 
 
+@pytest.mark.long
 def test_only_clusters_that_are_secured_alike_become_shards(tmp_path):
     with Deployment(tmp_path, secure=True, settings={"shards": {"user": "shards"}}) as deployment:
         a, b = deployment.add("a"), deployment.add("b", auth={"enabled": False})

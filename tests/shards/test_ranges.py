@@ -145,6 +145,7 @@ def test_a_transaction_cannot_delete_across_shards(shards):
     assert (body["code"], stored(shards)) == ("CROSS_SLOT", KEYS)
 
 
+@pytest.mark.long
 def test_other_shards_execute_a_request_as_its_caller(shards):
     nodes, (last,) = nodes_of(shards), shards.clusters[2]
     logins = {
@@ -238,6 +239,7 @@ def test_a_login_that_only_one_shard_knows_covers_all(tmp_path):
 # -- splits and outages ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_deletions_and_scans_are_complete_during_a_split(deployment):
     (a, b), standby, is_done = deployment.start(a=1, b=1), deployment.add("d"), Event()
     once = ("DELETE", "/kv?prefix=once:", None, {"Idempotency-Key": "before-the-split"})
@@ -290,6 +292,7 @@ def test_slots_that_wait_for_a_standby_are_not_reported_as_done(tmp_path):
         assert (source.leader().request("DELETE", "/kv?prefix=k:")[0], stored(deployment)) == (200, [])
 
 
+@pytest.mark.long
 def test_a_dead_shard_is_named_and_a_retry_completes_the_deletion(tmp_path):
     with Deployment(tmp_path, settings={"limits": {"request_timeout_ms": 1500}}) as deployment:
         (node,), (dead,) = a, b = deployment.start(a=1, b=1)

@@ -79,6 +79,8 @@ def test_the_tools_of_redis(shards):
     "EVAL return(1) 1 {a}", "EVAL redis.pcall('set','{a}',1) 0", "SPUBLISH {a} m", "SSUBSCRIBE {a}", "HSCAN {a} 0",
     "MEMORY USAGE {a}", "DUMP {a}", "ZUNION 1 {a}", "SORT {a}", "OBJECT ENCODING {a}", "MOVE {a} 1",
 ])  # fmt: skip
+@pytest.mark.long
+@pytest.mark.sample
 def test_each_node_names_the_owner_of_a_foreign_key(shards, command):
     for node in shards.clusters[0]:
         with redis_client(node) as client, pytest.raises(redis.exceptions.MovedError) as moved:

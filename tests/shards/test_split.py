@@ -20,6 +20,7 @@ from tests.shards.deployment import HIGH, LOW, Deployment, release
 pytestmark = pytest.mark.e2e
 
 
+@pytest.mark.long
 def test_waiting_clients_follow_their_keys(tmp_path):
     with Deployment(tmp_path, secure=True) as deployment, ThreadPoolExecutor() as pool:
         (source,), enter = deployment.start(a=3), deployment.enter_context
@@ -143,6 +144,8 @@ def test_a_split_is_cancelled_before_the_release(deployment):
 
 
 @pytest.mark.parametrize("way", ["forward", "back", "forced"])
+@pytest.mark.long
+@pytest.mark.sample
 def test_released_slots_wait_for_a_standby_that_is_cut_off(deployment, way):
     (source,), standby = deployment.start(a=1), deployment.add("d")
     deployment.begin(source, standby).password_file.unlink()
@@ -168,6 +171,7 @@ def test_released_slots_wait_for_a_standby_that_is_cut_off(deployment, way):
     assert deployment.run("incr", HIGH) == "2\n"
 
 
+@pytest.mark.long
 def test_a_third_shard_learns_of_splits_that_it_has_missed(deployment):
     a, b = deployment.start(a=1, b=1)
     with deployment.client() as kv:
@@ -197,6 +201,7 @@ def test_a_source_with_a_small_disk_gives_up_its_log_and_keeps_serving(deploymen
     assert "no longer has entry" in deployment.refusal("shard", "split", "finish", standby.endpoints)
 
 
+@pytest.mark.long
 def test_a_split_relieves_a_full_disk(deployment):
     source = deployment.add("a")
     (node,) = source

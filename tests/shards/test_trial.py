@@ -94,6 +94,7 @@ def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
     eventually(lambda: counts(report(deployment)[1]) == expected)
 
 
+@pytest.mark.long
 def test_the_record_starts_with_open_clients_survives_a_kill_and_ends_with_undo(deployment):
     (node,) = cluster = deployment.add("a")
     cluster.start()

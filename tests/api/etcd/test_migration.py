@@ -103,6 +103,7 @@ def test_the_keys_and_the_revision_are_those_of_etcd(saved, tmp_path, stage, has
     assert ["no checksum" in warning for warning in described["warnings"]] == ([] if has_checksum else [True])
 
 
+@pytest.mark.long
 def test_three_nodes_continue_where_etcd_stopped(saved, tmp_path, monkeypatch):
     monkeypatch.setattr(new_store, "COMMIT_BYTES", 20_000)
     cluster, results = restored_cluster(saved.filled.path, tmp_path / "new")

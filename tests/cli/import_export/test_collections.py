@@ -139,6 +139,7 @@ def test_a_lost_reply_duplicates_nothing(node: Node, call: Any, monkeypatch: pyt
     assert contents(call) == {b"jobs": (b"list", NUMBERS, 0)}
 
 
+@pytest.mark.long
 def test_an_invalid_or_incomplete_collection_writes_nothing(node: Node, call: Any) -> None:
     parts = [line("parts", "list", ["a"], part=number, more=number < 3) for number in (1, 2, 3)]
     assert "the file is truncated" in run(node, "import", "-", stdin=parts[0] + parts[1]).stderr

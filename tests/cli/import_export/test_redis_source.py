@@ -19,6 +19,7 @@ from tests.framework.cluster import eventually, running_cluster
 pytestmark = [pytest.mark.e2e, installed]
 
 
+@pytest.mark.long
 def test_keys_keep_their_ttl(tmp_path) -> None:
     redis = redis_7_0(tmp_path)
     address = f"unix://{tmp_path}/redis.sock"

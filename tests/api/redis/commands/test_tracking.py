@@ -98,6 +98,8 @@ def read_all(client):
 
 @pytest.mark.parametrize("name", [name for name in WRITES if name not in WITHOUT_KEYS])
 @pytest.mark.integration
+@pytest.mark.long
+@pytest.mark.sample
 def test_every_write_command_invalidates_what_it_changes(served, name):
     writer, table, rng = served.connect(), served.machine.table, random.Random(name)
     setup = [*CONTENT, ["function", "load", LIBRARY], ["script", "load", SCRIPT]]

@@ -99,6 +99,7 @@ def test_a_newer_command_without_an_equivalent_stops_it(node: Node, program: str
     assert (status, "cannot apply {} '{}'".format(*command.split()) in output) == (1, True), output
 
 
+@pytest.mark.long
 def test_the_snapshot_and_every_kind_of_change_arrive(node: Node, source: Source) -> None:
     source.call("SET", "in the snapshot", "v")
     with Import(node.endpoint, source.url, "--follow", "--json") as follower:
@@ -219,6 +220,7 @@ def evicting(node: Node) -> Iterator[Any]:
 COUNTERS = "redis.call('SELECT', 1) for n = 1, 1500 do redis.call('INCRBY', n, ARGV[1]) end"
 
 
+@pytest.mark.long
 def test_eviction_stops_it_before_a_value_is_wrong(node: Node, source: Source) -> None:
     source.call("EVAL", COUNTERS, 0, 1000)
     with Import(node.endpoint, source.url, "--follow") as follower:
@@ -286,6 +288,7 @@ def counting(source: Source) -> Iterator[None]:
         thread.join()
 
 
+@pytest.mark.long
 def test_a_lost_reply_and_a_killed_command_repeat_nothing(node: Node, source: Source) -> None:
     with counting(source), Forwarder([node.raft_port]) as forwarder:
         with Import(f"127.0.0.1:{forwarder.port}", source.url, "--follow") as follower:
