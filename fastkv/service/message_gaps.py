@@ -65,7 +65,7 @@ class MessageGaps:
             self.flush()        # before any later message
 
     def note_left_out(self, counted: Iterable[str]) -> None:
-        """Record that a client was told the subscribers of this node and of these peers, but not of the others.
+        """Record that a reply counted the subscribers of this node and of these peers, but not of the others.
 
         A script may call this from its fiber, so the report is left to the next `flush`.
         """

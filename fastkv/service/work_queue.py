@@ -17,7 +17,7 @@ from fastkv.config.memory_budget import MemoryBudget
 from fastkv.service.slices import is_over, was_over_since
 
 STALL_S = 1.0
-"""How long a queue stands still for memory, or for jobs that only wait, as for another node."""
+"""How long a queue stalls for memory, or for jobs that only wait, as for another node."""
 BUSY_S = 0.25
 """Jobs count as waiting once the node has had CPU time to spare for this long."""
 POLL_S = 0.01

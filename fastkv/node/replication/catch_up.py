@@ -31,7 +31,7 @@ class CatchUpTracker:
         self._is_known = False
         """Whether this process has led, or has received a leader's list."""
         self._fetching: set[str] = set()
-        """The members that this leader has told to fetch a snapshot."""
+        """The members that this leader has asked to fetch a snapshot."""
 
     @property
     def keeps_log(self) -> bool:
