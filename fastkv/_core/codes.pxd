@@ -192,12 +192,14 @@ cpdef enum:
     SESSION_ENTRY_BYTES = 8
     SESSION_WITH_ID_BYTES = 16      # a session entry followed by the session ID
     LEASE_REQUEST_BYTES = 24
+    TXN_ETCD_RULES = 1              # a flag in the header of the outermost transaction
+    TXN_WIDE = 2                    # a flag in any header: the high halves of its counts follow
+
+    # The fixed limits before LARGE_TXN_MIN_VERSION (log/txn_codec.pxd).
     MAX_WIDE_STEPS = 2_000_000      # per transaction, including comparisons and nested steps
     MAX_NESTED_TXNS = 25_000
     MAX_OVERLAP_CHECKS = 1 << 22    # per transaction; each deleted range is compared with every other write
     MAX_DEPTH = 4                   # nesting depth of transactions
-    TXN_ETCD_RULES = 1              # a flag in the header of the outermost transaction
-    TXN_WIDE = 2                    # a flag in any header: the high halves of its counts follow
 
     # The fixed limits before LIMITS_MIN_VERSION.
     MAX_STEPS = 25_000
