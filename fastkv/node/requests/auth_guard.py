@@ -16,12 +16,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from fastkv._core.codes import Status
 from fastkv.kv.state_machine import StateMachine
 from fastkv.raft import LEADER, Raft
 
 MAX_STAMP = 0xFFFF
 """A stamp must fit the 16-bit code of a frame, in which 0 means no stamp."""
 MAX_EQUIVALENT_STAMPS = 1024
+OUTDATED_STAMP = Status.PERMISSION_DENIED
+"""The leader's reply to forwarded writes whose stamp it rejects. Before the next version, that is OVERLOADED."""
+OUTDATED_STAMP_MIN_VERSION = 11
 
 
 class AuthGuard:

@@ -70,6 +70,8 @@ class WaitingBatch:
         """The minimum protocol version that the batch requires."""
         self.stamp = 0
         """The stamp of the auth version that authorized it; see `auth_guard`."""
+        self.is_outdated = False
+        """Whether the leader has rejected its stamp. It then only waits for this node to apply the change."""
         self.is_own = False
         """Whether it comes from the leader itself, not from clients."""
 

@@ -20,7 +20,7 @@ from fastkv._core.log.txn_codec import may_add_data
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.auth_guard import OUTDATED_STAMP, OUTDATED_STAMP_MIN_VERSION, AuthGuard
 from fastkv.node.requests.pending_writes import (
     ForwardedBatch,
     ForwardTable,
@@ -128,11 +128,15 @@ class WritePath:
         is_leader = raft.role == LEADER and not raft.transferee
         can_leave = waiting.version <= self.version and not self.is_behind
         held_bytes = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes
-        if is_leader and self.refuses_growth and may_add_data(waiting.batch):
+        if waiting.is_outdated:
+            self._reject_once_applied(waiting)
+        elif is_leader and self.refuses_growth and may_add_data(waiting.batch):
             self._fail(waiting.batch, waiting.waiters, Status.NO_SPACE)     # accepted before its node knew
         elif is_leader and can_leave and self._can_propose(waiting):
             if self._guard.accepts(waiting.stamp):
                 self._propose(waiting.batch, waiting.waiters, waiting.deadline)
+            elif isinstance(waiting.waiters, RemoteReceiver) and self.version >= OUTDATED_STAMP_MIN_VERSION:
+                self._fail(waiting.batch, waiting.waiters, OUTDATED_STAMP)
             else:
                 self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
         elif isinstance(waiting.waiters, RemoteReceiver) and not is_leader:
@@ -141,6 +145,13 @@ class WritePath:
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
         elif not can_leave or raft.role == LEADER or not raft.leader or not self._forward(raft.leader, waiting):
             self._enqueue(waiting)
+
+    def _reject_once_applied(self, outdated: WaitingBatch) -> None:
+        """Reject a batch when this node has the leader's permissions too, so that a retry can succeed."""
+        if outdated.stamp == self._guard.stamp:
+            self._enqueue(outdated)
+        else:
+            self._fail(outdated.batch, outdated.waiters, Status.OVERLOADED)
 
     def _can_propose(self, waiting: WaitingBatch) -> bool:
         if waiting.batch.needs_time and not self._time.can_propose:
@@ -209,14 +220,17 @@ class WritePath:
         forwarded = self._forwards.refused(node_id, forward_id)
         if forwarded is None:
             return
+        again = WaitingBatch(forwarded.batch, forwarded.waiters, forwarded.leader_deadline, forwarded.deadline)
+        again.stamp = forwarded.stamp
         if forwarded.answered:
             self.failed += forwarded.batch.count - forwarded.answered
             forwarded.waiters.fail(status, forwarded.answered)
         elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
             # Rejected before it was appended, so provably not done: retry with the next leader and the same deadlines.
-            again = WaitingBatch(forwarded.batch, forwarded.waiters, forwarded.leader_deadline, forwarded.deadline)
-            again.stamp = forwarded.stamp
             self._enqueue(again)
+        elif status == OUTDATED_STAMP:
+            again.is_outdated = True
+            self._reject_once_applied(again)
         else:
             self._fail(forwarded.batch, forwarded.waiters, status)
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
+from fastkv.kv.auth import AuthDocument
+from fastkv.raft import Message
+from fastkv.raft.messages import HEARTBEAT
 from tests.kv.machine import put
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, change_rules, forward
+from tests.node.peers import acknowledge, append, change_rules, forward
 
 PUT = encode_command(1, b"k", b"v")
 
@@ -40,15 +43,43 @@ def test_a_write_admitted_under_old_rules_is_not_done(leader: Bench) -> None:
     assert [answer[0] for answer in again] == [Status.OK]
 
 
-def test_a_forwarded_write_admitted_under_other_rules_is_rejected(leader: Bench) -> None:
+@pytest.mark.parametrize(("version", "status"), [(10, Status.OVERLOADED), (11, Status.PERMISSION_DENIED)])
+def test_a_forwarded_write_admitted_under_other_rules_is_rejected(version, status) -> None:
+    leader = Bench(("node-1", "node-2", "node-3"), protocol_version=version)
+    leader.lead()
+    leader.node.guard.auth_required = True
     former = leader.node.guard.stamp
     change_rules(leader)
     acknowledge(leader)
     forward(leader, put(b"k"), stamp=former)
-    assert statuses(leader) == [Status.OVERLOADED]
+    assert statuses(leader) == [status]
     forward(leader, put(b"k"), stamp=leader.node.guard.stamp)
     acknowledge(leader)
     assert statuses(leader) == [Status.OK]
+
+
+@pytest.mark.parametrize("applies", ["before", "after", "never"])
+def test_a_follower_rejects_such_a_write_once_it_has_the_new_rules(three: Bench, applies) -> None:
+    """Before that, the etcd API would report overload, and a retry would get the same stamp."""
+    three.follow()
+    three.node.guard.auth_required = True
+    rules = Kind.ENTRY_RULES, bytes(8) + AuthDocument().encode()
+    answers = three.put(b"k")
+    three.node.pump()
+    ((_, (_, _, forward_id, _)),) = three.wire.take(Opcode.FORWARD)
+    if applies == "before":
+        append(three, rules, commit=1)
+    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.PERMISSION_DENIED, forward_id, b"")
+    three.ticks(2)
+    assert bool(answers) == (applies == "before")
+    if applies == "after":
+        append(three, rules, commit=1)
+        assert answers
+    for _ in range(three.node.parameters.leader_wait_ticks):
+        three.receive(Message(HEARTBEAT, "node-2", "node-1", 1))
+        three.ticks(1)
+    assert [answer[0] for answer in answers] == [Status.NO_LEADER if applies == "never" else Status.OVERLOADED]
+    assert three.wire.take(Opcode.FORWARD) == []
 
 
 def test_a_change_that_revokes_nothing_keeps_the_stamps_since_the_last_that_did(leader: Bench) -> None:
