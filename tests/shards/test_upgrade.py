@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.version import PROTOCOL_VERSION
+from fastkv.wire.shards import RETRY
 from tests.fixtures import checkouts, features
 from tests.framework.clients import cli_environment
 from tests.framework.cluster import eventually
@@ -18,7 +19,12 @@ def test_users_stay_equal_through_an_upgrade(tmp_path, monkeypatch, order):
     previous = checkouts.build(checkouts.PREVIOUS)
 
     def run_previous(*arguments):
-        checkouts.run_python(previous, "-m", "fastkv", *arguments, "--timeout", "30")
+        """Repeat the command if it asks for that: release 0.5.0 does not retry when a shard updates its own record."""
+        for _ in range(10):
+            done = checkouts.try_python(previous, "-m", "fastkv", *arguments, "--timeout", "30")
+            if RETRY not in done.stderr:
+                break
+        assert done.returncode == 0, done.stderr
 
     with Deployment(tmp_path, secure=True) as deployment:
         clusters = {name: deployment.add(name) for name in "ab"}
