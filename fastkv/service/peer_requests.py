@@ -68,9 +68,9 @@ class PeerRequests:
         for listener in self.link_listeners:
             listener(peer)
 
-    def has_link(self, peer: str) -> bool:
-        """Return whether a peer has a link of any protocol version."""
-        return peer in self._links.linked_with(0)
+    def has_link(self, peer: str, version: int = 0) -> bool:
+        """Return whether a peer has a link of at least this protocol version."""
+        return peer in self._links.linked_with(version)
 
     @property
     def link_states(self) -> dict[str, LinkState]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 from tests.fixtures import checkouts
 from tests.framework.clients import TIMEOUT_S, messages, redis_client, subscribed, wait_for_port, wait_until_closed
@@ -221,3 +222,28 @@ def test_a_node_of_the_previous_release_disconnects_its_subscribers_too(tmp_path
         assert wait_until_closed(subscriber) in ([], [b"first"])
         assert wait_until_closed(everything) == []
         assert not [node.node_id for node in cluster if "closing the link" in node.log_text()]
+
+
+def test_subscriptions_beyond_the_counted_ones_make_pubsub_fail(tmp_path: Path, stack: ExitStack) -> None:
+    settings = PATIENT | {"limits": {"memory_bytes": 256 << 20}}
+    full, other = stack.enter_context(running_cluster(tmp_path, settings=settings)).followers()
+    script = "return redis.call('pubsub', 'numsub', 'lock')"
+    listen(stack, full, "early")
+    names = [f"{number:04}" * 250 for number in range(8000)] + [f"{number:04}" for number in range(20)]
+    many = stack.enter_context(subscribed(redis_client(full), *names))
+    listen(stack, full, "lock")
+    assert ask(other, "PUBSUB", "NUMSUB", "early") == [b"early", 1]
+    for command in (("PUBSUB", "NUMSUB", "lock"), ("PUBSUB", "CHANNELS"), ("EVAL_RO", script, 0)):
+        with pytest.raises(redis.ResponseError, match=f"cannot count the subscribers of node {full.node_id}"):
+            ask(other, *command)
+
+    many.close()
+
+    def is_counted() -> bool:
+        try:
+            return ask(other, "EVAL_RO", script, 0) == [b"lock", 1]
+        except redis.ResponseError:
+            return False
+
+    eventually(is_counted, what="the counts to be sent again")
+    assert ask(other, "PUBSUB", "NUMSUB", "lock", "none") == [b"lock", 1, b"none", 0]

@@ -77,18 +77,20 @@ class ScriptCalls:
         return may_subscribe(grants, name, kind, self._clients.service.config.limits.databases)
 
     def _count(self, names: Sequence[bytes], kind: SubscriptionKind, grants: Grants | None, spend: Spend) -> Reply:
-        remote = [peer.by_kind[kind] for peer in self._clients.counts.counts_for_script()]
+        remote = self._clients.counts.counts_for_script()
         reply: list[Reply] = []
         for name in names:
             spend(NAME_WORK)
-            count = self._clients.channels.count(name, kind) + sum(counts.get(name, 0) for counts in remote)
-            reply += name, count if self._may_see(name, kind, grants) else 0
+            count = 0
+            if self._may_see(name, kind, grants):
+                count = self._clients.channels.count(name, kind) + sum(peer.count(name, kind) for peer in remote)
+            reply += name, count
         return reply
 
     def _visible(
         self, kind: SubscriptionKind, grants: Grants | None, spend: Spend, pattern: bytes = b"*"
     ) -> list[bytes]:
-        remote = [peer.by_kind[kind] for peer in self._clients.counts.counts_for_script()]
+        remote = [peer.names(kind) for peer in self._clients.counts.counts_for_script()]
         found: dict[bytes, None] = {}
         for name in list(chain(self._clients.channels.names(kind), *remote)):
             spend(NAME_WORK + len(name) * len(pattern) // 32)       # the most that matching can take

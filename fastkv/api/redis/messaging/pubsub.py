@@ -273,7 +273,7 @@ async def _fetch_counts(session: Session) -> list[PeerCounts]:
 
 async def _visible(session: Session, kind: SubscriptionKind) -> list[bytes]:
     """Return the distinct names on all reachable nodes that have a subscriber, and that the user may subscribe to."""
-    remote = [peer.by_kind[kind] for peer in await _fetch_counts(session)]
+    remote = [peer.names(kind) for peer in await _fetch_counts(session)]
     found: dict[bytes, None] = {}
     for name in list(chain(session.clients.channels.names(kind), *remote)):
         await pause()
@@ -293,12 +293,12 @@ async def shard_numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _count_subscribers(session: Session, arguments: Sequence[bytes], kind: SubscriptionKind) -> Reply:
-    remote = [peer.by_kind[kind] for peer in await _fetch_counts(session)]
+    remote = await _fetch_counts(session)
 
     def subscriber_count(name: bytes) -> int:
         if not may_subscribe(session.caller.grants, name, kind, session.service.config.limits.databases):
             return 0
-        return session.clients.channels.count(name, kind) + sum(counts.get(name, 0) for counts in remote)
+        return session.clients.channels.count(name, kind) + sum(peer.count(name, kind) for peer in remote)
 
     budget, parts = ReplyBudget(session.service.request_limits), [b"*%d\r\n" % (2 * len(arguments))]
     for start in range(0, len(arguments), SMALL_STEPS):

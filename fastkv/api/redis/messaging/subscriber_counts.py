@@ -2,19 +2,21 @@
 
 Each node sends its counts to its peers, so PUBLISH, which must be fast and may run in a script, counts without asking.
 A peer's counts are ignored while it is not responsive, and discarded with its link. A new link starts with all counts.
+While some are missing, because they exceed the limit or are still arriving, PUBSUB fails rather than leave them out.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES, PatternIndex
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
+from fastkv.api.redis.replies import CommandError
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.slices import SMALL_STEPS
 from fastkv.wire.peer_requests import PeerReply, SubscriberCount, SubscriptionKind, SyncCounts, UpdateCounts
@@ -25,6 +27,8 @@ UPDATE_BYTES = 64 << 10
 """An update takes no further name once it has this many bytes."""
 SUBSCRIPTION_BYTES = 112
 """The memory of a count, besides its name."""
+SHORT_END_MIN_VERSION = 11
+"""From this version on, the last update of a pass is never full."""
 
 Subscription = tuple[bytes, SubscriptionKind]
 
@@ -37,7 +41,11 @@ class PeerCounts:
         self.by_kind: dict[SubscriptionKind, dict[bytes, int]] = {kind: {} for kind in SubscriptionKind}
         self._free_bytes = channels_bytes
         self._index = PatternIndex()
-        self._warned = False
+        self.is_arriving = False
+        """Whether the peer is still sending all its counts."""
+        self._has_omitted = False
+        self.may_fit = False
+        """Whether a subscription has ended since one was last omitted, so that it is worth fetching all again."""
 
     def update(self, name: bytes, subscribers: int, kind: SubscriptionKind) -> None:
         """Store a count, unless it is for a new name that exceeds the limit."""
@@ -48,15 +56,38 @@ class PeerCounts:
             if kind == PATTERN:
                 self._index.remove(name)
         if not subscribers:
+            self.may_fit = self._has_omitted
             return
         if nbytes <= self._free_bytes:
             counts[name] = subscribers
             self._free_bytes -= nbytes
             if kind == PATTERN:
                 self._index.add(name)
-        elif not self._warned:
-            self._warned = True
+            return
+        if not self._has_omitted:
             log.warning("not counting all subscribers of %s: they exceed 1/32 of limits.memory_bytes", self._peer)
+        self._has_omitted = True
+        self.may_fit = False
+
+    def count(self, name: bytes, kind: SubscriptionKind) -> int:
+        """Return the number of subscribers of exactly this name. Raise CommandError if it is not known."""
+        if name not in self.by_kind[kind]:
+            self._require_all()
+        return self.by_kind[kind].get(name, 0)
+
+    def names(self, kind: SubscriptionKind) -> Iterable[bytes]:
+        """Return the names that have a subscriber. Raise CommandError if some are not known."""
+        self._require_all()
+        return self.by_kind[kind]
+
+    def _require_all(self) -> None:
+        if self._has_omitted:
+            raise CommandError(
+                f"ERR cannot count the subscribers of node {self._peer}: its subscriptions exceed 1/32 of this node's "
+                "limits.memory_bytes; spread them over more nodes, or raise the setting"
+            )
+        if self.is_arriving:
+            raise CommandError(f"ERR cannot count the subscribers of node {self._peer} until they have arrived; retry")
 
     def receiver_count(self, channel: bytes, sharded: bool) -> int:
         """Return the number of subscriptions that match a channel."""
@@ -159,16 +190,20 @@ def _release(waiters: list[asyncio.Event]) -> None:
 
 
 def _split(subscriptions: Iterable[Subscription]) -> Iterator[list[Subscription]]:
-    """Yield the subscriptions of each update. There is at least one update, which may be empty."""
+    """Yield the subscriptions of each update. All are full except the last, which may be empty."""
     chunk: list[Subscription] = []
     nbytes = 0
     for subscription in subscriptions:
-        if len(chunk) == SMALL_STEPS or (chunk and nbytes + len(subscription[0]) > UPDATE_BYTES):
-            yield chunk
-            chunk, nbytes = [], 0
         chunk.append(subscription)
         nbytes += len(subscription[0])
+        if _is_full(chunk, nbytes):
+            yield chunk
+            chunk, nbytes = [], 0
     yield chunk
+
+
+def _is_full(update: Sequence[object], names_bytes: int) -> bool:
+    return len(update) >= SMALL_STEPS or names_bytes >= UPDATE_BYTES
 
 
 class SubscriberCounts:
@@ -230,9 +265,13 @@ class SubscriberCounts:
     def _report_counted(self, peers: list[str]) -> None:
         self._counted_for_script = None
         self.on_counted(peers)
+        for peer in peers:
+            if peer in self._received and self._received[peer].may_fit:
+                self._requests.spawn(self._sync(peer))
 
     async def _sync(self, peer: str) -> None:
-        await self._requests.ask(peer, SyncCounts(resend=peer not in self._received))
+        counts = self._received.get(peer)
+        await self._requests.ask(peer, SyncCounts(resend=counts is None or counts.may_fit))
 
     def _on_change(self, name: bytes, kind: SubscriptionKind) -> None:
         for sender in self._senders.values():
@@ -251,11 +290,13 @@ class SubscriberCounts:
     async def _on_update(self, peer: str, request: UpdateCounts) -> PeerReply:
         if request.replace:
             self._received[peer] = PeerCounts(peer, self._channels_bytes)
+            self._received[peer].is_arriving = self._requests.has_link(peer, SHORT_END_MIN_VERSION)
         counts = self._received.get(peer)
         if counts is None:
             return PeerReply(Status.KEY_NOT_FOUND)
         for name, subscribers, kind in request.counts:
             counts.update(name, subscribers, kind)
+        counts.is_arriving &= _is_full(request.counts, sum(len(each.name) for each in request.counts))
         return PeerReply()
 
     async def _on_sync(self, peer: str, request: SyncCounts) -> PeerReply:

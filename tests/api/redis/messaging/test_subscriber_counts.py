@@ -12,9 +12,11 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
+from fastkv.api.redis.replies import CommandError
 from fastkv.service import peer_requests
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.slices import SMALL_STEPS
 from fastkv.wire.peer_requests import SubscriptionKind
 
 
@@ -93,5 +95,25 @@ def test_the_copy_is_repaired(fault: str, monkeypatch: pytest.MonkeyPatch) -> No
         here.loses = there.loses = False
         while [there.counts.receiver_count(name) for name in (b"kept", b"left", b"new")] != [1, 0, 1]:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
+
+    asyncio.run(asyncio.wait_for(run(), 60))
+
+
+@pytest.mark.parametrize(("count", "name_bytes"), [(2 * SMALL_STEPS, 4), (2 * SMALL_STEPS + 1, 4), (6, 40_000)])
+def test_counts_are_not_used_until_all_have_arrived(count: int, name_bytes: int) -> None:
+    names = [b"%0*d" % (name_bytes, number) for number in range(count)]
+
+    async def run() -> None:
+        here, there = Side(), Side()
+        here.other, there.other = there, here
+        for name in names:
+            here.local.subscribe(here, name, CHANNEL)
+        here.requests.on_link_changed("other")
+        while not there.counts.reachable_counts():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        with pytest.raises(CommandError, match="until they have arrived"):
+            there.counts.reachable_counts()[0].count(names[-1], CHANNEL)
+        (counts,) = await there.counts.fetch()
+        assert (counts.count(names[-1], CHANNEL), counts.count(b"none", CHANNEL)) == (1, 0)
 
     asyncio.run(asyncio.wait_for(run(), 60))
