@@ -9,15 +9,13 @@
 
 from libc.stdint cimport int64_t
 
-from fastkv._core.codes cimport Status
+from fastkv._core.codes cimport LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, Status
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.commands.scripting cimport (
-    MAX_SHEBANG_BYTES, Scripts, check_flags, run_with_flags, to_flags, to_key_count,
-)
+from fastkv._core.redis.commands.scripting cimport Scripts, check_flags, run_with_flags, to_flags, to_key_count
 from fastkv._core.redis.context cimport Context, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.lua.interpreter cimport Interpreter
@@ -36,7 +34,8 @@ from fastkv.rdb import kinds
 SOURCE_PREFIX = b"\xff\xffl"
 
 cdef enum:
-    MAX_NAME_BYTES = 1024
+    MAX_NAME_BYTES = MAX_KEY_BYTES - 1      # its key starts with a letter
+    OLD_NAME_BYTES = 1024                   # the limit before LARGE_KEY_MIN_VERSION
 
 cdef bytes CATALOG_KEY = b"\xff\xffc", FUNCTION_PREFIX = b"\xff\xfff", NOT_FOUND = b"ERR Function not found"
 cdef tuple HELP = (
@@ -48,22 +47,34 @@ cdef tuple HELP = (
 
 # -- libraries ---------------------------------------------------------------------------------------------------------
 
-cdef bytes parse_library_name(bytes source):
-    cdef Py_ssize_t end = source.find(b"\n", 0, MAX_SHEBANG_BYTES)
+cdef int check_name(Context c, bytes owner, bytes name) except -1:
+    """Raise ReplyError if the name of a library or a function is too long for its key."""
+    if len(name) > MAX_NAME_BYTES:
+        raise ReplyError(b"ERR a %b's name has %d bytes; the limit is %d" % (owner, len(name), MAX_NAME_BYTES))
+    if len(name) > OLD_NAME_BYTES and c.workspace.limits.version < LARGE_KEY_MIN_VERSION:
+        raise ReplyError(
+            b"ERR a %b's name has %d bytes; the limit is %d until all nodes of the cluster are upgraded"
+            % (owner, len(name), OLD_NAME_BYTES))
+    return 0
+
+
+cdef bytes parse_library_name(Context c, bytes source):
+    cdef Py_ssize_t end = source.find(b"\n")
     cdef bytes name = None
     if not source.startswith(b"#!"):
         raise ReplyError(b"ERR Missing library metadata")
     if end < 0:
         raise ReplyError(b"ERR Invalid library metadata")
-    engine, *options = source[:end].split()
+    engine, *options = source[:end].split(None, 3)      # a second option is always an error
     for option in options:
-        if not option.lower().startswith(b"name="):
+        if option[:5].lower() != b"name=":
             raise ReplyError(b"ERR Invalid metadata value given: " + option)
         if name is not None:
             raise ReplyError(b"ERR Invalid metadata value, name argument was given multiple times")
         name = option[5:].strip(b"\"'")
     if name is None:
         raise ReplyError(b"ERR Library name was not given")
+    check_name(c, b"library", name)
     if not re.fullmatch(rb"\w+", name):
         raise ReplyError(b"ERR " + INVALID_NAME)
     if engine.lower() != b"#!lua":
@@ -105,7 +116,7 @@ cdef int remove_library(Context c, dict catalog, str name) except -1:
 
 cdef int add_library(Context c, dict catalog, bytes source) except -1:
     cdef Scripts scripts = <Scripts>c.shared.scripts
-    cdef bytes library = parse_library_name(source), digest = digest_of(source), name
+    cdef bytes library = parse_library_name(c, source), digest = digest_of(source), name
     authorize_change(c)
     cdef Interpreter interpreter = scripts.take_interpreter()
     try:
@@ -116,8 +127,7 @@ cdef int add_library(Context c, dict catalog, bytes source) except -1:
         raise ReplyError(b"ERR No functions registered")
     for text, function in functions.items():
         name = text.encode()
-        if len(name) > MAX_NAME_BYTES:
-            raise ReplyError(b"ERR a function's name has %d bytes; the limit is %d" % (len(name), MAX_NAME_BYTES))
+        check_name(c, b"function", name)
         if c.workspace.read(function_key(name)) is not None:
             raise ReplyError(b"ERR Function %b already exists" % name)
         c.workspace.write(function_key(name), b" ".join([name, library, digest, *flags_of(function)]))
@@ -153,7 +163,7 @@ def _load(Context c, dict catalog, list words):
     for option in options:
         if option.lower() != b"replace":
             raise ReplyError(b"ERR Unknown option given: " + option[:128])
-    name = parse_library_name(source)
+    name = parse_library_name(c, source)
     if name.decode() in catalog:
         if not options:
             raise ReplyError(b"ERR Library '%b' already exists" % name)
@@ -252,7 +262,7 @@ cdef dict decode_libraries(Context c, bytes payload):
             source = cursor.string()
         except ValueError:
             raise ReplyError(b"ERR Failed loading library payload") from None
-        sources[parse_library_name(source).decode()] = source
+        sources[parse_library_name(c, source).decode()] = source
     return sources
 
 

@@ -6,11 +6,11 @@ from libc.stdint cimport int64_t
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.lua.interpreter cimport Interpreter
+from fastkv._core.redis.workspace cimport Pages
 
 
 cdef enum:
     SHA_BYTES = 40
-    MAX_SHEBANG_BYTES = 1024
 
 
 # The flags of scripts and functions that have an effect.
@@ -27,7 +27,7 @@ cdef class Script:
     cdef Py_ssize_t code_offset     # after the shebang; 0 without one, and until it is parsed
     cdef int flags
 
-    cdef int parse_shebang(self) except -1
+    cdef int parse_shebang(self, Pages meter) except -1
 
 
 @cython.final

@@ -15,6 +15,7 @@ from fastkv._core.redis.lua.script_slots cimport ScriptSlots
 from fastkv._core.redis.workspace cimport Pages
 
 import hashlib
+import re
 from collections import OrderedDict
 
 from fastkv._core.redis.errors import ReplyError
@@ -30,6 +31,9 @@ cdef enum:
     SCRIPT_BYTES = 320              # the memory of a cached script, besides its source
 
 cdef dict FLAG_BITS = {b"no-writes": NO_WRITES, b"no-cluster": NO_CLUSTER, b"allow-cross-slot-keys": CROSSES_SLOTS}
+cdef object WORD = re.compile(rb"\S+")
+cdef object FLAG = re.compile(rb"([^,]*),")
+cdef bytes FLAGS_OPTION = b"flags="
 cdef bytes NOT_CACHED = b"NOSCRIPT No matching script. Please use EVAL."
 
 
@@ -37,36 +41,41 @@ cdef bytes NOT_CACHED = b"NOSCRIPT No matching script. Please use EVAL."
 cdef class Script:
     """A script and its flags."""
 
-    cdef int parse_shebang(self) except -1:
-        cdef Py_ssize_t end = self.source.find(b"\n", 0, MAX_SHEBANG_BYTES)
+    cdef int parse_shebang(self, Pages meter) except -1:
+        cdef Py_ssize_t end = self.source.find(b"\n")
+        cdef int flags = 0
         if end < 0:
             raise ReplyError(b"ERR Invalid script shebang")
-        words = self.source[:end].split()
-        if words[0] != b"#!lua":
-            raise ReplyError(b"ERR Unexpected engine in script shebang: " + words[0])
-        names = []
-        for option in words[1:]:
-            if not option.startswith(b"flags="):
-                raise ReplyError(b"ERR Unknown lua shebang option: " + option)
-            for flag in option[6:].split(b",") if option[6:] else ():
-                if flag not in FLAGS:
-                    raise ReplyError(b"ERR Unexpected flag in script shebang: " + flag)
-                names.append(flag)
-        self.flags = to_flags(names)
+        words = WORD.finditer(self.source, 0, end)
+        engine = next(words)[0]
+        if engine != b"#!lua":
+            raise ReplyError(b"ERR Unexpected engine in script shebang: " + engine)
+        for word in words:
+            flags |= parse_option(meter, word[0])
+        self.flags = flags
         self.code_offset = end
         return 0
 
 
+cdef int parse_option(Pages meter, bytes option) except -1:
+    """Return the flags in a word of a shebang."""
+    cdef int flags = 0
+    meter.spend(4)
+    if not option.startswith(FLAGS_OPTION):
+        raise ReplyError(b"ERR Unknown lua shebang option: " + option)
+    if option == FLAGS_OPTION:
+        return 0
+    for found in FLAG.finditer(option + b",", len(FLAGS_OPTION)):
+        meter.spend(4)
+        if found[1] not in FLAGS:
+            raise ReplyError(b"ERR Unexpected flag in script shebang: " + found[1])
+        flags |= FLAG_BITS.get(found[1], 0)
+    return flags
+
+
 def declares_no_writes(bytes source not None):
-    """Return whether a script has a valid shebang with the flag no-writes."""
-    cdef Script script = Script.__new__(Script)
-    script.source = source
-    try:
-        if source.startswith(b"#!"):
-            script.parse_shebang()
-    except ReplyError:
-        return False
-    return script.flags & NO_WRITES != 0
+    """Return whether a script has a shebang that names no-writes. Unless that is a flag, the script cannot run."""
+    return source.startswith(b"#!") and source.find(b"no-writes", 0, source.find(b"\n")) >= 0
 
 
 @cython.final
@@ -131,7 +140,7 @@ cdef class Scripts:
 cdef int compile_script(Interpreter interpreter, Pages meter, Script script) except -1:
     """Return the script's function in the interpreter."""
     if not script.code_offset and script.source.startswith(b"#!"):
-        script.parse_shebang()
+        script.parse_shebang(meter)
     return interpreter.compile(meter, script.name, script.source, script.code_offset)
 
 

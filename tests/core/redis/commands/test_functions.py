@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.frontend.acl import Grants
 from fastkv.service.principal import Caller
 from tests.api.redis.real_redis import redis_7_0
@@ -119,3 +120,32 @@ def test_the_libraries_are_limited_and_need_an_upgraded_cluster():
     assert [b"delete some" in reply for reply in replies] == [False, False, True]
     redis.table.set_limits(LIMITS, is_agreed=False)
     assert b"until all nodes of the cluster are upgraded" in redis("function", "load", library())
+
+
+@pytest.mark.parametrize("owner", ["library", "function"])
+@pytest.mark.parametrize(("version", "limit"), [(10, 1024), (11, MAX_KEY_BYTES - 1)])
+def test_a_name_may_be_as_long_as_its_key_allows(owner, version, limit):
+    redis = LocalEngine()
+    redis.table.set_limits(LIMITS, version=version)
+
+    def load(length):
+        return redis("function", "load", library(**{"name" if owner == "library" else "function": "n" * length}))
+
+    assert b"a %b's name has %d bytes; the limit is %d" % (owner.encode(), limit + 1, limit) in load(limit + 1)
+    assert load(limit).startswith(b"$")
+    assert redis("function", "restore", parse(redis("function dump")).value, "flush") == OK
+    assert redis("fcall", "count" if owner == "library" else "N" * limit, 1, "key") == b":1\r\n"
+    assert redis("fcall", "n" * MAX_KEY_BYTES, 0) == b"-ERR Function not found\r\n"
+    assert (redis("function flush"), redis.private_records) == (OK, 0)
+
+
+def test_a_first_line_may_have_any_length():
+    redis, pauses = LocalEngine(duration_ms=120_000), []
+    assert redis("function", "load", library("jobs" + " " * 100_000)) == b"$4\r\njobs\r\n"
+    assert b"given multiple times" in redis("function", "load", library("a" + " name=b" * 100_000))
+    redis.on_pause = lambda: pauses.append(None)
+    for flags in ("allow-oom," * 200_000, "allow-oom flags=" * 100_000):
+        pauses.clear()
+        script = f"#!lua flags={flags}no-writes\nreturn redis.call('incr', 'key')"
+        assert b"not allowed from read-only scripts" in redis("eval", script, 0)
+        assert len(pauses) > 3

@@ -193,7 +193,8 @@ cmsgpack.pack()
 
 SHEBANGS = [
     "#!lua\nreturn 1", "#!lua", "#!py x\nreturn 1", "#!lua a=b\n", "#!lua flags=\nerror('x')",
-    "#!lua flags=allow-oom,x\n", "#!lua flags=no-writes\nreturn 1",
+    "#!lua flags=allow-oom,x\n", "#!lua flags=no-writes\nreturn 1", "#!lua flags=allow-oom,\n", "#!lua flags=,\n",
+    "#!lua" + " flags=allow-oom" * 100 + "\nreturn 1",
     "#!lua flags=allow-stale,no-writes\nreturn redis.call('set', 'a', 1)",
 ]  # fmt: skip
 
