@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from itertools import groupby
+from typing import Any, cast
 
 import orjson
 
@@ -254,9 +255,12 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     """
     if "required" in request:
         return _switch_authentication(document, request["required"])
-    after = document
-    for change in changes_of(request):
-        after = _apply_one(after, change)
+    after = replace(document, users=dict(document.users), roles=dict(document.roles), tokens=dict(document.tokens))
+    for removes_users, changes in groupby(changes_of(request), lambda change: change.get("remove") == "user"):
+        for change in changes:
+            _apply_one(after, change)
+        if removes_users:
+            after = replace(after, tokens={key: each for key, each in after.tokens.items() if each.user in after.users})
     if _has_administrator(document) and not _has_administrator(after):
         raise AuthChangeRefusedError(f"at least one user must keep the {ADMIN} role")
     return after
@@ -270,14 +274,17 @@ def changes_of(request: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return changes
 
 
-def _apply_one(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
+def _apply_one(document: AuthDocument, request: Mapping[str, Any]) -> None:
+    """Change the caller's copy of a document in place. A copy for each change would take quadratic time."""
+    users = cast(dict[str, User], document.users)
     if "add" in request or request.get("remove") in ("password", "passwords"):
-        return _change_passwords(document, request)
+        users[_string_field(request, "name")] = _change_passwords(document, request)
+        return
     kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
     if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
         raise ValueError('exactly one of "set" and "remove" is required, and must be "user", "role" or "token"')
     _check_name(kind, name)
-    entries: dict[str, Any] = dict(getattr(document, f"{kind}s"))
+    entries: dict[str, Any] = getattr(document, f"{kind}s")
     if "remove" in request:
         if name not in entries:
             if kind == "token" and "." in name:     # the secret follows the dot
@@ -288,17 +295,12 @@ def _apply_one(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocume
         del entries[name]
     else:
         entries[name] = {"user": _build_user, "role": _build_role, "token": _build_token}[kind](document, name, request)
-    changed: dict[str, Any] = {f"{kind}s": entries}
-    after = replace(document, **changed)
-    if kind == "user" and "remove" in request:
-        after = replace(after, tokens={key: token for key, token in after.tokens.items() if token.user != name})
     if kind == "role" and "remove" in request and request.get("unassign") is True:
-        kept = {key: tuple(role for role in user.roles if role != name) for key, user in after.users.items()}
-        after = replace(after, users={key: replace(user, roles=kept[key]) for key, user in after.users.items()})
-    return after
+        for key, user in users.items():
+            users[key] = replace(user, roles=tuple(role for role in user.roles if role != name))
 
 
-def _change_passwords(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
+def _change_passwords(document: AuthDocument, request: Mapping[str, Any]) -> User:
     """Add or remove one password, or remove all. These are not fields of `set`, which an older node would ignore."""
     if len(request.keys() & {"set", "add", "remove"}) > 1 or request.get("add", "password") != "password":
         raise ValueError('"add" must be "password", and cannot be combined with "set" or "remove"')
@@ -317,7 +319,7 @@ def _change_passwords(document: AuthDocument, request: Mapping[str, Any]) -> Aut
         passwords = tuple(each for each in user.passwords if each != stored)
     else:
         raise AuthChangeRefusedError(PASSWORD_NOT_FOUND)
-    return replace(document, users={**document.users, name: replace(user, passwords=passwords)})
+    return replace(user, passwords=passwords)
 
 
 def _check_name(kind: str, name: str) -> None:

@@ -6,7 +6,8 @@ The rules apply in order, as in Redis. If roles cannot express the result, the e
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 from typing import Any
 
 from fastkv._core.codes import MAX_KEY_BYTES
@@ -19,6 +20,8 @@ from fastkv.api.redis.replies import CommandError, printable
 from fastkv.kv.auth import ADMIN, ADMINISTRATOR, ALL_KEYS, CHANNELS, AuthDocument, Range, Role, User, describe_range
 
 Change = dict[str, Any]
+Scope = tuple[int, ...]
+"""What follows the bounds of a range: its database, EVERY_DB or CHANNELS, or nothing for database 0."""
 
 OWN_ROLE_PREFIX = "acl:"
 ALIASES = {b"allkeys": b"~*", b"allchannels": b"&*", b"allcommands": b"+@all", b"nocommands": b"-@all"}
@@ -52,6 +55,25 @@ def plan_removal(access: AuthDocument, names: Iterable[str]) -> list[Change]:
     return [{"remove": "user", "name": name} for name in removed] + [{"remove": "role", "name": each} for each in roles]
 
 
+class Ranges:
+    """Distinct ranges by scope, so that no rule has to visit them all."""
+
+    def __init__(self, ranges: Iterable[Range]) -> None:
+        self.by_scope: dict[Scope, dict[Range, None]] = {}
+        for granted in split_all_keys(ranges):
+            self.add(granted)
+
+    def __contains__(self, granted: Range) -> bool:
+        return granted in self.by_scope.get(granted[2:], ())
+
+    def __iter__(self) -> Iterator[Range]:
+        return chain.from_iterable(self.by_scope[scope] for scope in sorted(self.by_scope))
+
+    def add(self, granted: Range) -> None:
+        """Add a range, unless it is present."""
+        self.by_scope.setdefault(granted[2:], {})[granted] = None
+
+
 class UserEdit:
     """A user while rules are applied. The own role includes `admin`; the other roles are shared, and never change."""
 
@@ -64,8 +86,10 @@ class UserEdit:
         self._had_admin = ADMIN in held
         self._shared = [role for role in held if role in access.roles and role != self._own_name]
         own = access.union_of(role for role in held if role in (ADMIN, self._own_name))
-        self._reads = dict.fromkeys(split_all_keys(own.reads))
-        self._writes = dict.fromkeys(split_all_keys(own.writes))
+        self._reads = Ranges(own.reads)
+        self._writes = Ranges(own.writes)
+        shared = access.union_of(self._shared)
+        self._shared_scopes = set(Ranges((*shared.reads, *shared.writes)).by_scope)
         self._denied = dict.fromkeys(denied_commands(table, access.effective_role(name)), b"")
         """The commands that need a right and are not allowed, each with the rule that has denied it."""
         self._last_command_rule = b""
@@ -111,7 +135,7 @@ class UserEdit:
             case b"reset":
                 self._reset(rule)
             case b"alldbs" | b"clearselectors":
-                if any(_is_in_one_db(each) for each in (*self._reads, *self._writes, *self._shared_ranges())):
+                if self._scopes() - {(EVERY_DB,), (CHANNELS,)}:
                     raise _unsupported(rule, "the user has permissions on single databases: start with 'reset'")
             case b"sanitize-payload":
                 pass        # RESTORE always validates its payload
@@ -122,8 +146,9 @@ class UserEdit:
 
     def _reset(self, rule: bytes) -> None:
         self._shared.clear()
-        self._reads.clear()
-        self._writes.clear()
+        self._shared_scopes.clear()
+        self._reads.by_scope.clear()
+        self._writes.by_scope.clear()
         self._remove_passwords()
         self._unresolved["off"] = _unsupported(rule, "every user is enabled, so 'on' must follow")
         self._deny_all(rule)
@@ -153,13 +178,13 @@ class UserEdit:
     def _add_keys(self, rule: bytes, letters: bytes, pattern: bytes) -> None:
         granted = (*_parse_pattern(rule, pattern), EVERY_DB)
         if granted == EVERY_KEY and set(letters) == set(b"RW"):
-            self._discard(EVERY_DB)
+            self._discard((EVERY_DB,))
         elif EVERY_KEY in self._reads and EVERY_KEY in self._writes:
             raise refusal(rule, AFTER_EVERYTHING.format("keys", "patterns"))
         if b"R" in letters:
-            self._reads[granted] = None
+            self._reads.add(granted)
         if b"W" in letters:
-            self._writes[granted] = None
+            self._writes.add(granted)
 
     def _add_channels(self, rule: bytes, pattern: bytes) -> None:
         start, end = _parse_pattern(rule, pattern)
@@ -167,27 +192,27 @@ class UserEdit:
         if start.decode(errors="replace").encode() != start or (end == start + b"\0" and start.endswith(b"*")):
             raise _unsupported(rule, "a role's channel must be valid UTF-8, and its name cannot end with '*'")
         if granted == ALL_CHANNELS:
-            self._discard(CHANNELS)
+            self._discard((CHANNELS,))
         elif ALL_CHANNELS in self._reads and ALL_CHANNELS in self._writes:
             raise refusal(rule, AFTER_EVERYTHING.format("channels", "channels"))
-        self._reads[granted] = None
-        self._writes[granted] = None
+        self._reads.add(granted)
+        self._writes.add(granted)
 
-    def _discard(self, db: int) -> None:
-        self._reads = {each: None for each in self._reads if each[2:] != (db,)}
-        self._writes = {each: None for each in self._writes if each[2:] != (db,)}
+    def _discard(self, scope: Scope) -> None:
+        self._reads.by_scope.pop(scope, None)
+        self._writes.by_scope.pop(scope, None)
 
-    def _shared_ranges(self) -> list[Range]:
-        shared = self._access.union_of(self._shared)
-        return split_all_keys((*shared.reads, *shared.writes))
+    def _scopes(self) -> set[Scope]:
+        """Return the scopes in which any of the user's roles grants something."""
+        return {*self._reads.by_scope, *self._writes.by_scope, *self._shared_scopes}
 
     def _remove_ranges(self, rule: bytes, *, channels: bool) -> None:
         """Remove all keys, or all channels. Keys of database 0 that another tool has granted include channels."""
-        for db in {each[2] for each in (*self._reads, *self._writes) if len(each) == 3}:
-            if (db == CHANNELS) == channels and db != 0:
-                self._discard(db)
-        left = (*self._reads, *self._writes, *self._shared_ranges())
-        if any(_grants_channels(each) if channels else each[2:] != (CHANNELS,) for each in left):
+        for scope in self._scopes() - {(), (0,)}:
+            if (scope == (CHANNELS,)) == channels:
+                self._discard(scope)
+        left = self._scopes()
+        if left & {(), (0,), (CHANNELS,)} if channels else left - {(CHANNELS,)}:
             raise self._from_other_roles(rule)
 
     def _from_other_roles(self, rule: bytes) -> CommandError:
@@ -294,14 +319,6 @@ def _parse_pattern(rule: bytes, pattern: bytes) -> tuple[bytes, bytes]:
     return start, prefix_end(start) if found[2] else start + b"\0"
 
 
-def _is_in_one_db(granted: Range) -> bool:
-    return granted[2:] not in ((EVERY_DB,), (CHANNELS,))
-
-
-def _grants_channels(granted: Range) -> bool:
-    return granted[2:] in ((), (0,), (CHANNELS,))
-
-
-def _join_all_keys(ranges: Mapping[Range, None]) -> tuple[Range, ...]:
+def _join_all_keys(ranges: Ranges) -> tuple[Range, ...]:
     """Undo `split_all_keys`."""
     return (ALL_KEYS,) if EVERY_KEY in ranges and ALL_CHANNELS in ranges else tuple(ranges)

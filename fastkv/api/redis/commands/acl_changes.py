@@ -14,15 +14,17 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.client_commands import kill_removed
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER
 from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.limits import check_held
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session
 from fastkv.kv.auth import EXTENDED_MIN_VERSION, PASSWORD_NOT_FOUND, AuthDocument
 from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE
-from fastkv.service.slices import pause
+from fastkv.service.slices import CHUNK_ITEMS, in_chunks, pause
 
-MAX_ARGUMENTS = 20_000
-"""Rules add up, so a longer list can be sent in several commands."""
+RULE_BYTES = 1024
+RULE_COPIES = 16
+"""The memory of a rule until its change is applied: so many bytes, and so many copies of its text."""
 MAX_ATTEMPTS = 20
 MAX_BACKOFF_S = 0.1
 OPEN_DEFAULT = (
@@ -33,12 +35,15 @@ OPEN_DEFAULT = (
 
 async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[bytes, Command]) -> Reply:
     """Execute ACL SETUSER. `table` has all commands."""
-    _check_count(arguments, "acl|setuser")
     name = arguments[0].decode(errors="replace")
     if name.encode() != arguments[0]:
         raise CommandError("ERR invalid user name: it must be valid UTF-8")
     if arguments[0] == DEFAULT_USER and not session.service.auth_enabled:
         raise CommandError(OPEN_DEFAULT)
+    nbytes = 0
+    async for rules in in_chunks(arguments):
+        nbytes += RULE_BYTES * len(rules) + RULE_COPIES * sum(map(len, rules))
+        check_held(session.service.request_limits, nbytes, "ACL rules", "send them in several commands")
 
     async def plan(access: AuthDocument) -> list[Change]:
         if name not in access.users and (" " in name or "\0" in name):
@@ -56,24 +61,20 @@ async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[
 
 async def delete_users(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ACL DELUSER name …: remove users on all nodes and shards, and close their connections."""
-    _check_count(arguments, "acl|deluser")
     if DEFAULT_USER in arguments:
         raise CommandError("ERR The 'default' user cannot be removed")
 
     async def plan(access: AuthDocument) -> list[Change]:
-        return plan_removal(access, (each.decode(errors="surrogateescape") for each in arguments))
+        found: set[str] = set()
+        async for names in in_chunks(arguments):
+            found |= access.users.keys() & {each.decode(errors="surrogateescape") for each in names}
+        return plan_removal(access, found)
 
     changes, response = await _change(session, "ACL DELUSER", plan)
-    await kill_removed(session, arguments)
+    async for names in in_chunks(arguments, CHUNK_ITEMS):
+        await kill_removed(session, names)
     _require_all_shards(response)
     return sum(change["remove"] == "user" for change in changes)
-
-
-def _check_count(arguments: Sequence[bytes], name: str) -> None:
-    if len(arguments) > MAX_ARGUMENTS:
-        raise CommandError(
-            f"ERR too many arguments for '{name}' command: {len(arguments)}; pass at most {MAX_ARGUMENTS} at a time"
-        )
 
 
 async def _change(

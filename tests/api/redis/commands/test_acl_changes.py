@@ -186,13 +186,13 @@ def test_no_log_has_a_password(secured: Served, alice: Client, caplog: pytest.Lo
     assert "s3cret" not in caplog.text
 
 
-def test_a_long_list_of_rules_is_sent_in_parts(alice: Client) -> None:
-    rules = [f"~{number}/*" for number in range(acl_changes.MAX_ARGUMENTS + 1)]
-    for subcommand in "setuser", "deluser":
-        assert "pass at most 20000 at a time" in str(alice("acl", subcommand, *rules))
-    for part in rules[:600], rules[600:1200]:
+def test_rules_beyond_the_memory_of_a_request_are_sent_in_parts(secured: Served, alice: Client) -> None:
+    count = secured.service.request_limits.memory_bytes // acl_changes.RULE_BYTES
+    assert "send them in several commands" in str(alice("acl", "setuser", "carol", "+@all", *["on"] * count))
+    rules = [f"~{number}/*" for number in range(1200)]
+    for part in rules[:600], rules[600:]:
         assert alice("acl", "setuser", "carol", "on", "+@all", *part) == OK
-    assert alice("acl getuser carol")[b"keys"].decode().split() == rules[:1200]
+    assert alice("acl getuser carol")[b"keys"].decode().split() == rules
 
 
 def test_an_older_cluster_changes_nothing(serve) -> None:
