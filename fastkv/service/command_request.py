@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
 from fastkv._core.frontend.replies import Sink
-from fastkv._core.redis.requests import ClientFlag, CommandBatch
+from fastkv._core.redis.requests import ClientFlag, CommandBatch, Watches
 
 
 class CommandRequest(NamedTuple):
@@ -15,8 +14,8 @@ class CommandRequest(NamedTuple):
     commands: list[list[bytes]]
     db: int = 0
     protocol: int = 2
-    watches: Sequence[tuple[int, bytes, int]] | None = None
-    """The database, key and revision of each key that must not have changed since that revision."""
+    watches: Watches | None = None
+    """The keys that must not have changed."""
     label: bytes | None = None
     """Names the client in the slow log. Needs protocol version 9."""
     tracking: tuple[int, int] = (0, 0)

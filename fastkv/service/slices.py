@@ -81,6 +81,18 @@ def run_in_slices(work: Iterator[None], first_steps: int = SMALL_STEPS) -> None:
             return
 
 
+def release_in_slices(items: list[T]) -> None:
+    """Shorten a long list that is no longer needed. Freeing all its items at once could not pause."""
+
+    def work() -> Iterator[None]:
+        while len(items) > CHUNK_ITEMS:
+            del items[-CHUNK_ITEMS:]
+            yield
+
+    if len(items) > CHUNK_ITEMS:
+        run_in_slices(work(), 1)
+
+
 def map_in_chunks(
     items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]
 ) -> None:

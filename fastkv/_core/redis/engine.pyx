@@ -52,6 +52,9 @@ log = logging.getLogger(__name__)
 cdef enum:
     MAX_KNOWN_GRANTS = 1024
     WATCH_HEADER_BYTES = 9
+    MISSING_WATCHES = 1 << 16       # that one pass over the history looks for
+    ARGUMENTS_PER_STEP = 4096
+    TRACKED_KEY_WORK = 20
     EXACT_SLOW_US = 5000            # with a lower threshold for the slow log, every request reads the clock
     EARLY_STOP = 4                  # a client that resumes is stopped at this fraction of the limit
 
@@ -287,7 +290,7 @@ cdef class Engine:
 
     cdef bint run_command(self, Cursor* cursor, bint nested) except -1:
         cdef Arguments arguments = self.arguments
-        borrow_arguments(cursor, arguments)
+        borrow_in_steps(self.workspace, cursor, arguments)
         cdef Key name = arguments.at(0)
         cdef Command command = find_command(name.at, name.nbytes)
         if self.context.db >= self.context.databases:
@@ -323,7 +326,7 @@ cdef class Engine:
         cdef Key watch, key
         cdef Py_ssize_t i
         cdef Value value
-        borrow_arguments(cursor, self.arguments)
+        borrow_in_steps(workspace, cursor, self.arguments)
         workspace.no_touch = True
         cdef dict missing = {} if self.arguments.count else None
         for i in range(self.arguments.count):
@@ -342,6 +345,10 @@ cdef class Engine:
                 return False
             if value is None:
                 missing[key_bytes(key)] = load_u64(watch.at)
+            if len(missing) == MISSING_WATCHES:
+                if workspace.table.history.may_have_changed(missing):
+                    return False
+                missing.clear()
         return not missing or not workspace.table.history.may_have_changed(missing)
 
     cdef int read_ahead(self, Position position, int count, bint from_disk) except -1:
@@ -373,6 +380,29 @@ cdef class Engine:
         return 0
 
 
+cdef inline int borrow_some(Cursor* cursor, Arguments arguments, uint32_t count) except -1:
+    """Append the next elements of a list."""
+    cdef uint32_t _, nbytes = 0
+    cdef Key argument
+    for _ in range(count):
+        if read_u32(cursor, &nbytes) < 0 or read_span(cursor, nbytes, &argument.at) < 0:
+            raise ValueError("invalid Redis requests: they are truncated")
+        argument.nbytes = nbytes
+        arguments.add(argument)
+    return 0
+
+
+cdef inline int borrow_in_steps(Workspace workspace, Cursor* cursor, Arguments arguments) except -1:
+    """Do what `borrow_arguments` does, but pause within a long list."""
+    cdef uint32_t count = read_count(cursor)
+    arguments.clear()
+    while count > ARGUMENTS_PER_STEP:
+        borrow_some(cursor, arguments, ARGUMENTS_PER_STEP)
+        count -= ARGUMENTS_PER_STEP
+        workspace.spend(ARGUMENTS_PER_STEP // 4)
+    return borrow_some(cursor, arguments, count)
+
+
 cdef int leave_footprint(Context c) except -1:
     """Log the footprint of a finished request after its changes, or report it if the client's node has executed it."""
     cdef Workspace workspace = c.workspace
@@ -390,8 +420,12 @@ cdef int leave_footprint(Context c) except -1:
         encoded = footprint.encode()
         workspace.hold(len(encoded))
         write_footprint(workspace.messages, encoded)
-    elif c.shared.on_footprint is not None:
-        c.shared.on_footprint(workspace.table.revision, footprint)
+        return 0
+    for part in footprint.split():
+        if part is not footprint:
+            workspace.spend(TRACKED_KEY_WORK * len(part.reads))
+        if c.shared.on_footprint is not None:
+            c.shared.on_footprint(workspace.table.revision, part)
     return 0
 
 
@@ -416,10 +450,16 @@ cdef list describe_request(Cursor* cursor, int kind):
     """Abbreviate a command, or list the commands of a transaction with their first arguments. Omit internal ones."""
     cdef Arguments arguments = Arguments()
     cdef uint32_t _, count
-    borrow_arguments(cursor, arguments)
     if kind == RECORD_COMMAND:
-        is_internal = find_command(arguments.at(0).at, arguments.at(0).nbytes) is None
-        return [] if is_internal else abbreviate(arguments, SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES)
+        count = read_count(cursor)
+        borrow_some(cursor, arguments, min(count, <uint32_t>SLOW_ARGUMENTS))
+        if find_command(arguments.at(0).at, arguments.at(0).nbytes) is None:
+            return []
+        words = abbreviate(arguments, SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES)
+        if count > SLOW_ARGUMENTS:
+            words[SLOW_ARGUMENTS - 1] = b"... (%d more arguments)" % (count - SLOW_ARGUMENTS + 1)
+        return words
+    borrow_arguments(cursor, arguments)
     words, count = [b"EXEC"], read_count(cursor)
     for _ in range(min(count, <uint32_t>SLOW_ARGUMENTS)):
         borrow_arguments(cursor, arguments)

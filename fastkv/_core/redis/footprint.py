@@ -10,11 +10,15 @@ after the request's changes, so the client's node learns the exact order of read
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
+from itertools import islice
 
 KEY_BYTES = 400
 """The memory for tracking a key, besides its name."""
 MEMORY_SHARE = 8
 """A footprint is incomplete beyond this fraction of a request's memory. By default, the table would be full too."""
+PART_KEYS = 500
+"""The keys that are tracked in one step."""
 
 DbKey = tuple[int, bytes]
 _HEADER, _READ = struct.Struct("<Q???"), struct.Struct("<B?H")
@@ -32,6 +36,10 @@ class Footprint:
         """The keys that it has read, and not written afterwards."""
         self.overwritten: dict[DbKey, None] = {}
         """The keys that it has read, and may then have changed."""
+        self.is_part = False
+        """Whether it has only some reads of a footprint that follows; see `split`."""
+        self.is_split = False
+        """Whether such parts have preceded it."""
 
     @property
     def has_reads(self) -> bool:
@@ -52,6 +60,17 @@ class Footprint:
         """Record that a command is about to write a key."""
         if (db, key) in self.reads:
             self.overwritten[db, key] = self.reads.pop((db, key))
+
+    def split(self) -> Iterator[Footprint]:
+        """Yield its reads in parts if they are many, so that the engine can pause between them. Then yield itself."""
+        self.is_split = len(self.reads) > PART_KEYS
+        reads = iter(self.reads)
+        while self.is_split and (keys := dict.fromkeys(islice(reads, PART_KEYS))):
+            part = Footprint(self.client_id)
+            part.is_part = True
+            part.reads = keys
+            yield part
+        yield self
 
     def encode(self) -> bytes:
         """Return its form in the log."""

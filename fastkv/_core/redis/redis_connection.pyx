@@ -51,8 +51,11 @@ QUIET_S = 0.25
 cdef enum:
     SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
     SLICE_COMMANDS = 1000           # the same for commands that this node executes itself
+    SLICE_ARGUMENTS = 1 << 14       # and for the arguments of one command
+    PARSED_BYTES = 1 << 16          # of such a command for each read, of which an iteration has up to 32
     MAX_PUSHED_BYTES = 1 << 16      # of pub/sub messages that wait for the end of the iteration
     MESSAGE_BYTES = 256             # the memory of a PUBLISH in a pipeline, besides its text
+    COPY_BYTES = 64                 # and of an argument of a `LongCommand`
     CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
     SEGMENT_BYTES = 512             # TCP splits a write only after this many bytes
 
@@ -117,10 +120,47 @@ cdef class Rejection:
         return 0
 
 
+@cython.final
+cdef class LongCommand:
+    """The arguments of a complete command that has too many to collect in one iteration."""
+
+    cdef Arguments borrowed
+    cdef const uint8_t* origin      # where the command was when they were borrowed
+    cdef list copied                # None unless the command is for the owner
+
+    cdef bint borrow(self, RequestReader reader) except -1:
+        """Borrow further arguments, and return whether that was all. More input may have moved the command."""
+        if self.origin != reader.data + reader.start:
+            self.origin = reader.data + reader.start
+            self.borrowed = Arguments()
+        add_arguments(reader, self.borrowed, min(reader.count, self.borrowed.count + 4 * SLICE_ARGUMENTS))
+        return self.borrowed.count == reader.count
+
+    cdef bint copy(self, RequestReader reader) except -1:
+        """Copy further arguments, and return whether that was all."""
+        cdef Py_ssize_t i
+        if self.copied is None:
+            self.copied = []
+            self.borrowed = None
+        for i in range(len(self.copied), min(reader.count, len(self.copied) + SLICE_ARGUMENTS)):
+            self.copied.append(reader.argument(i))
+        return len(self.copied) == reader.count
+
+
+cdef inline int add_arguments(RequestReader reader, Arguments arguments, Py_ssize_t count) except -1:
+    """Borrow the reader's arguments until there are `count`."""
+    cdef Py_ssize_t i
+    for i in range(arguments.count, count):
+        arguments.add(Key(reader.data + reader.start + reader.arguments[i].at, reader.arguments[i].nbytes))
+    return 0
+
+
 cdef class RedisConnection(Dispatcher):
     """A Redis client's connection. `redis_connection.pyi` describes the calls to its `owner`."""
 
     cdef RequestReader reader
+    cdef LongCommand long_command       # the reader's current command if it is one; or None
+    cdef readonly Py_ssize_t command_bytes      # the encoded size of the last command that the owner was given
     cdef object reservation             # in the owner's receive budget, for much input; or None
     cdef Phase phase
     cdef Wait waits_for
@@ -210,6 +250,7 @@ cdef class RedisConnection(Dispatcher):
         cdef Pipeline pipeline = self.pipeline
         return (
             self.reader.spare_bytes + self.reader.slots * <Py_ssize_t>sizeof(Argument)
+            + (0 if self.long_command is None else self.reader.parsed_bytes + COPY_BYTES * self.reader.count)
             + self.queue.memory_bytes + (0 if self.blocked is None else self.blocked.memory_bytes)
             + pipeline.requests.capacity + pipeline.records.capacity + pipeline.trailers.capacity
             + sum([MESSAGE_BYTES + len(channel) + len(text)
@@ -232,6 +273,7 @@ cdef class RedisConnection(Dispatcher):
     cdef int drop_commands(self) except -1:
         """Free what will never be executed. The connection itself is freed only by a full garbage collection."""
         self.reader = RequestReader(self.reader.limit_bytes)
+        self.long_command = None
         if self.pipeline.stage == STOPPED and self.blocked is None:
             self.pipeline.records.clear()
             self.pipeline.messages.clear()
@@ -239,7 +281,8 @@ cdef class RedisConnection(Dispatcher):
         return 0
 
     def get_buffer(self, Py_ssize_t sizehint):
-        return self.reader.get_buffer(sizehint)
+        room = self.reader.get_buffer(sizehint)
+        return room[:PARSED_BYTES] if self.reader.expected_count > SLICE_ARGUMENTS else room
 
     def buffer_updated(self, Py_ssize_t nbytes):
         if not self.is_idle() or self.has_backlog():
@@ -384,19 +427,19 @@ cdef class RedisConnection(Dispatcher):
         cdef bint is_exec = not reader.oversized and reader.count == 1 and is_option(
             Key(reader.data + reader.start + reader.arguments[0].at, reader.arguments[0].nbytes), b"exec")
         cdef Verdict verdict = FOR_OWNER
-        cdef Py_ssize_t i
         self.burst.is_pipelined |= not is_last
         if self.pipeline.stage > JOINED or self.limited and self.waits_for_limits():
             return False
-        if self.state.fast_path != OFF and not reader.oversized:
+        if reader.count > SLICE_ARGUMENTS and not reader.oversized:
+            verdict = self.dispatch_long(is_last)
+        elif self.state.fast_path != OFF and not reader.oversized:
             arguments.clear()
-            for i in range(reader.count):
-                arguments.add(Key(reader.data + reader.start + reader.arguments[i].at, reader.arguments[i].nbytes))
+            add_arguments(reader, arguments, reader.count)
             verdict = self.dispatch(arguments, reader.parsed_bytes, is_last)
         if verdict == DISPATCHED:
             if self.on_command is not None:
                 self.on_command(reader.argument_list())
-            reader.advance()
+            self.advance()
         elif verdict == NOT_YET or not self.is_idle():
             return False
         elif verdict == AFTER_MESSAGES:
@@ -411,6 +454,30 @@ cdef class RedisConnection(Dispatcher):
         reader.skips = not reader.unauthenticated
         self.slice_commands += self.pipeline.stage == EMPTY
         return True
+
+    cdef Verdict dispatch_long(self, bint is_last) except *:
+        """Collect a slice of a long command's arguments. Dispatch it once they are complete."""
+        cdef Verdict verdict
+        if self.long_command is None:
+            self.long_command = LongCommand()
+        cdef LongCommand command = self.long_command
+        if command.copied is None and self.state.fast_path != OFF:
+            if not command.borrow(self.reader):
+                self.yield_loop()
+                return NOT_YET
+            verdict = self.dispatch(command.borrowed, self.reader.parsed_bytes, is_last)
+            if verdict != FOR_OWNER:
+                return verdict
+        if command.copy(self.reader):
+            return FOR_OWNER
+        self.yield_loop()
+        return NOT_YET
+
+    cdef int advance(self) except -1:
+        """Consume the current command."""
+        self.reader.advance()
+        self.long_command = None
+        return 0
 
     cdef bint waits_for_limits(self) except -1:
         """Return whether the next command waits for the rate limits. If not, `begin_request` may refuse it."""
@@ -449,8 +516,9 @@ cdef class RedisConnection(Dispatcher):
             self.withheld = 0
         elif self.withheld:
             self.confirm_queued()
-        arguments = self.reader.argument_list()
-        self.reader.advance()
+        arguments = self.reader.argument_list() if self.long_command is None else self.long_command.copied
+        self.command_bytes = len(arguments[0]) if self.reader.oversized else self.reader.parsed_bytes
+        self.advance()
         self.wait(NOTHING, OWNER)
         self.active_s = self.stats.counts.now_s
         if self.on_command is not None and status == Status.OK:
@@ -467,7 +535,7 @@ cdef class RedisConnection(Dispatcher):
                 return self.yield_loop()
             left -= self.reader.parsed_bytes
             rejection.add(self.reader.oversized_name if self.reader.oversized else self.reader.argument(0))
-            self.reader.advance()
+            self.advance()
         if self.is_yielding or self.output_full or self.phase == AWAITING_QUIET or not self.is_idle():
             return 0
         count = min(rejection.count, SLICE_BYTES // len(rejection.reply))
@@ -606,6 +674,8 @@ cdef class RedisConnection(Dispatcher):
     def next_command(self):
         """The name of the command that `finish_command` would dispatch immediately, or None."""
         if not self.reader.complete or self.reader.oversized or self.phase != SERVING:
+            return None
+        if self.reader.count > SLICE_ARGUMENTS:
             return None
         return None if self.output_full or self.is_yielding else self.reader.argument(0)
 

@@ -2,6 +2,7 @@ from collections.abc import Container, Iterable
 from enum import IntEnum
 from typing import final
 
+from fastkv._core.buffer import WriteBuffer
 from fastkv._core.frontend.replies import Sink, Waiters
 
 ENCODED_REPLY: int
@@ -22,6 +23,11 @@ class ClientFlag(IntEnum):
 class Member: ...
 
 @final
+class Watches(WriteBuffer):
+    def __init__(self, watches: Iterable[tuple[int, bytes, int]] = ()) -> None: ...
+    def add(self, db: int, key: bytes, revision: int) -> None: ...
+
+@final
 class CommandBatch:
     waiters: Waiters
     scripts: set[bytes]
@@ -40,7 +46,7 @@ class CommandBatch:
         flags: int = 0,
         client_id: int = 0,
         label: bytes | None = None,
-        watches: Iterable[tuple[int, bytes, int]] | None = None,
+        watches: Watches | Iterable[tuple[int, bytes, int]] | None = None,
     ) -> None: ...
     def split(self, data: bytes | None = None) -> list[CommandBatch]: ...
     def fail(self, status: int, text: bytes) -> None: ...

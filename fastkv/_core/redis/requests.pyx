@@ -48,6 +48,7 @@ from fastkv._core.redis.context import DENIAL
 cdef enum:
     CLIENT_BYTES = 15
     SHA_BYTES = 40
+    WATCH_HEADER_BYTES = 9
     WOULD_BLOCK_BYTE = 30           # outside replies, these two numbers are TIMEOUT and OVERLOADED
     SKIPPED_BYTE = 22
 
@@ -57,6 +58,25 @@ cdef class Member:
 
     cdef int add_to(self, CommandBatch batch) except -1:
         raise NotImplementedError(type(self).__name__)
+
+
+@cython.final
+cdef class Watches(WriteBuffer):
+    """An encoded list of watches without its count, which can be built in steps."""
+
+    cdef uint32_t count
+
+    def __init__(self, watches=()):
+        for db, key, revision in watches:
+            self.add(db, key, revision)
+
+    def add(self, uint8_t db, bytes key not None, uint64_t revision):
+        """Add a key that must be unchanged since a revision."""
+        self.put_u32(WATCH_HEADER_BYTES + len(key))
+        self.put_u64(revision)
+        self.put_u8(db)
+        self.put(key, len(key))
+        self.count += 1
 
 
 @cython.final
@@ -138,19 +158,21 @@ cdef class CommandBatch:
     ):
         """Add a request from Python: one command, or a transaction if `watches` is given.
 
-        Each command is a list of bytes. `watches` has (database, key, revision) for each key that must be unchanged
-        since that revision.
+        Each command is a list of bytes. `watches` is a `Watches`, or has the arguments of its `add` for each key.
         """
         cdef list arguments
         cdef Command command
+        cdef Watches encoded
         cdef Client client = Client(client_id, NULL, 0, db, protocol, flags)
         self.sink = None
         self.begin(sink, request_id, label, &client, sink.stats.counts.now_us)
         self.sink = None
         self.requests.put_u8(RECORD_COMMAND if watches is None else RECORD_TRANSACTION)
         if watches is not None:
-            write_arguments(
-                self.requests, [since.to_bytes(8, "little") + bytes([its_db]) + key for its_db, key, since in watches])
+            encoded = watches if isinstance(watches, Watches) else Watches(watches)
+            self.requests.put_u32(encoded.count)
+            if encoded.count:
+                self.requests.put(encoded.data, encoded.length)
             self.requests.put_u32(len(commands))
         for arguments in commands:
             write_arguments(self.requests, arguments)

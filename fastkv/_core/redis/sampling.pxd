@@ -22,4 +22,5 @@ cdef int begin_scan_reply(Context c, uint64_t cursor, Py_ssize_t count) except -
 # Parse a count whose sign selects a mode, as for SRANDMEMBER or LREM. Its negation fits into 64 bits.
 cdef int64_t to_signed_count(Key text) except? -1
 # Return random positions below `length`: up to `count` distinct ones, or `-count` independent ones if it is negative.
-cdef list random_positions(Context c, Py_ssize_t length, int64_t count)
+# They are in an `array`, because freeing millions of objects cannot pause.
+cdef object random_positions(Context c, Py_ssize_t length, int64_t count)

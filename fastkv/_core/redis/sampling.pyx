@@ -1,5 +1,6 @@
 """Scans and random samples of hashes, sets and sorted sets."""
 
+from cpython cimport array
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key
@@ -12,6 +13,8 @@ from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.tree cimport Tree
 
+import array
+
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 
 cdef enum:
@@ -20,7 +23,7 @@ cdef enum:
     # Like Redis, a scan returns a small collection whole.
     SMALL_COUNT = 128
     SMALL_BYTES = 68 * 1024         # 512 hashed fields and values of 64 bytes, which Redis still keeps in a listpack
-    POSITION_BYTES = 48             # the memory for each element of a sample
+    POSITION_BYTES = 16             # the memory for each element of a sample, while its array grows
     MOVED_BYTES = 128               # and for each number that the shuffle has moved
 
 
@@ -88,9 +91,13 @@ cdef int64_t to_signed_count(Key text) except? -1:
     return count
 
 
-cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
+cdef inline int append(array.array positions, int64_t position) except -1:
+    return array.extend_buffer(positions, <char*>&position, 1)
+
+
+cdef object random_positions(Context c, Py_ssize_t length, int64_t count):
     """Distinct positions are the start of a Fisher-Yates shuffle, of which only the moved numbers are stored."""
-    cdef list positions = []
+    cdef array.array positions = array.array("q")
     cdef dict moved = {}
     cdef Py_ssize_t _, i, chosen
     if not length:
@@ -100,15 +107,15 @@ cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
     if count == length:
         for i in range(length):
             c.workspace.spend(1)
-            positions.append(i)
+            append(positions, i)
         return positions
     for _ in range(-count):
         c.workspace.spend(1)
-        positions.append(<Py_ssize_t>(c.random() % <uint64_t>length))
+        append(positions, <int64_t>(c.random() % <uint64_t>length))
     for i in range(count):
         c.workspace.spend(2)
         chosen = i + <Py_ssize_t>(c.random() % <uint64_t>(length - i))
-        positions.append(moved.get(chosen, chosen))
+        append(positions, moved.get(chosen, chosen))
         moved[chosen] = moved.pop(i, i)
         c.workspace.check(Limit.INTERMEDIATE_MEMORY, POSITION_BYTES * i + MOVED_BYTES * len(moved))
     return positions

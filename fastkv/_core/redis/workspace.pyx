@@ -49,6 +49,7 @@ cdef enum:
     SMALL_REQUEST_BYTES = 4096      # no limit is lower
     CHECK_INTERVAL = 4096           # work between two readings of the clock
     BYTES_PER_WORK = 512
+    FROZEN_MISS_WORK = 50           # a long read searches its view of the store for a missing key, in Python
     MIN_PATCHED_BYTES = 64
     MAX_PREPARED_BYTES = 1 << 19
     OVERHEAD_BYTES = 32             # counted for each change, event and message
@@ -144,6 +145,8 @@ cdef class Workspace(Pages):
         cdef Change* change = self.changes.find(key)
         cdef Value value = find_applied(self, key) if change == NULL else value_of(change)
         if value is None:
+            if self.on_expired != DELETE_EXPIRED and self.table.fiber is not None:
+                self.work += FROZEN_MISS_WORK
             return None
         self.work += value.stored.nbytes // BYTES_PER_WORK      # even to replace a record, each node hashes it
         if not value.lease or change != NULL and not self.changes.is_in_flight(change):

@@ -14,7 +14,7 @@ from typing import Any
 
 from fastkv._core.codes import Consistency, Status
 from fastkv._core.redis.collection import hashed
-from fastkv._core.redis.requests import decode_list
+from fastkv._core.redis.requests import Watches, decode_list
 from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.kv import key_not_found
 from fastkv.api.http.ownership import require_slot
@@ -90,7 +90,7 @@ class _PageRead:
         commands = [[b"TYPE", self.key]]
         for key_type in self.types:
             commands += [_LENGTH_COMMANDS[key_type], self.key], self._range_command(key_type)
-        transaction = CommandRequest(commands, self.db, watches=())
+        transaction = CommandRequest(commands, self.db, watches=Watches())
         self.context.service.commands.read(request.caller, transaction, request.callback(self._done), stale=self.stale)
 
     def _range_command(self, key_type: str) -> list[bytes]:

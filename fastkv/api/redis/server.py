@@ -18,7 +18,7 @@ from fastkv._core.redis.lua.interpreter import set_redis_version
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
-from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
+from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis import master, planned_failover
 from fastkv.api.redis.agreement import is_uninformed, wait_until_informed
@@ -45,7 +45,7 @@ from fastkv.rdb.target import parse_target
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER, REDIS_ROWS
-from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.service.slices import SMALL_STEPS, pause, release_in_slices
 from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)
@@ -255,7 +255,8 @@ class RedisServer:
             return
         if status != Status.OK:
             error = over_limit(status, connection.oversized_bytes, session.service.config.limits.client_frame_bytes)
-        session.command.memory_bytes = TASK_BYTES + COMMAND_COPIES * strings_bytes(arguments)
+        arguments_bytes = connection.command_bytes + STRING_BYTES * len(arguments)
+        session.command.memory_bytes = TASK_BYTES + COMMAND_COPIES * arguments_bytes
         if error is None and arguments[0].lower() in SUBSCRIPTION_COMMANDS:
             if connection not in self._next_changes:
                 self._spawn(self._change_subscriptions(connection))
@@ -346,8 +347,8 @@ class RedisServer:
         try:
             while arguments := self._next_changes[connection]:
                 self._next_changes[connection] = None
-                await self._run_command(connection, arguments)
                 steps += len(arguments)
+                await self._run_command(connection, arguments)
                 if steps > SMALL_STEPS:
                     steps = 0
                     await pause()
@@ -377,6 +378,7 @@ class RedisServer:
         is_last, session.command = session.command.is_last, RunningCommand()
         session.release_if_closed()
         connection.finish_command(reply, is_last)
+        release_in_slices(arguments)
 
     def _on_report_changed(self) -> None:
         self._node.broadcast_status_soon()

@@ -111,8 +111,9 @@ class ChangeFeed:
         # Before protocol version 8, this node executes writes too, and may reply before it has applied them.
         footprint.is_incomplete |= footprint.has_changes
         self._listener.begin_request(footprint)
-        keys = footprint.overwritten | footprint.reads
-        self._listener.track(footprint.client_id, keys, self._changed_since(revision, keys))
+        keys = footprint.overwritten | footprint.reads if footprint.overwritten else footprint.reads
+        outdated = () if footprint.is_part else self._changed_since(revision, keys)
+        self._listener.track(footprint.client_id, footprint.overwritten if footprint.is_split else keys, outdated)
         self._listener.send()
 
     def _changed_since(self, revision: int, keys: Collection[DbKey]) -> Collection[DbKey]:

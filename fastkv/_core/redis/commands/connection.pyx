@@ -9,7 +9,6 @@ from fastkv._core.redis.arguments cimport format_integer, wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
 from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NEVER_TOUCHES, NO_SCRIPT, WRITES, WRITE_ONLY
-from fastkv._core.redis.slices cimport borrow
 
 from fastkv._core.redis.context import DENIAL
 from fastkv._core.redis.errors import Abort, ReplyError
@@ -62,8 +61,9 @@ cdef int publish(Context c, Arguments arguments) except -1:
 
 cdef int watch(Context c, Arguments arguments) except -1:
     """Check that the keys may be read and have not expired, and reply with the revision from which they are watched."""
-    for key in arguments[1:]:
-        c.inspect(borrow(key))
+    cdef Py_ssize_t i
+    for i in range(1, arguments.count):
+        c.inspect(arguments.at(i))
     return c.reply.integer(c.workspace.table.revision)
 
 

@@ -214,14 +214,17 @@ cdef int hscan(Context c, Arguments arguments) except -1:
     return c.reply.bulks(found)
 
 
-cdef list sample_live(Context c, Collection fields, int64_t count):
+cdef object sample_live(Context c, Collection fields, int64_t count):
     """Return random positions of fields that have not expired."""
-    cdef list positions = random_positions(c, length_of(fields), count)
     cdef Py_ssize_t i
+    positions = random_positions(c, length_of(fields), count)
     expired = [
         fields.items.find(fields.tree(SCHEDULE).key_at(i)[DEADLINE_BYTES:]) for i in range(count_expired(fields))]
     live_before = [position - i for i, position in enumerate(sorted(expired))]
-    return [position + bisect_right(live_before, position) for position in positions] if expired else positions
+    for i in range(len(positions) if expired else 0):
+        c.workspace.spend(2)
+        positions[i] += bisect_right(live_before, positions[i])
+    return positions
 
 
 cdef int hrandfield(Context c, Arguments arguments) except -1:
@@ -229,7 +232,6 @@ cdef int hrandfield(Context c, Arguments arguments) except -1:
     cdef int64_t count = 1 if arguments.count == 2 else to_signed_count(arguments.at(2))
     cdef Py_ssize_t position
     cdef Collection fields
-    cdef list positions
     if with_values and (arguments.count > 4 or not is_option(arguments.at(3), b"withvalues")):
         raise ReplyError(SYNTAX)
     if with_values and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:

@@ -179,7 +179,6 @@ cdef int srandmember(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t position
     cdef int64_t count
     cdef Tree members
-    cdef list positions
     if arguments.count > 3:
         raise ReplyError(SYNTAX)
     count = to_signed_count(arguments.at(2)) if arguments.count == 3 else 1

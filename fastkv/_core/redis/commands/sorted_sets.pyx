@@ -266,7 +266,6 @@ cdef int zrandmember(Context c, Arguments arguments) except -1:
     cdef int64_t count = to_sample_size(arguments) if has_count else 1
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef Layout layout = layout_for(c, arguments.count == 4)
-    cdef list positions
     if zset is None:
         return c.reply.array(0) if has_count else c.reply.null()
     positions = random_positions(c, zset.items.count, count)

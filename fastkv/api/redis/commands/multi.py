@@ -226,7 +226,7 @@ async def _run_in_engine(session: Session, steps: Sequence[Step], watched: Watch
     if not watched and all(step.on_session for step in steps):
         return []
     commands = [step.arguments for step in steps if step.in_engine]
-    watches = await watched.as_watches()
+    watches = await watched.take()
     request = CommandRequest(commands, session.state.db, session.state.protocol, watches, tracking=session.tracking)
     reply = await (session.write(request) if writes else session.read(request))
     if reply.status != Status.OK:
