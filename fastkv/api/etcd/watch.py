@@ -12,7 +12,8 @@ Nearly every other error makes Kubernetes list its objects again.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
+from itertools import islice
 from typing import Any
 
 from fastkv._core.codes import MAX_KEY_BYTES, Status
@@ -29,6 +30,8 @@ from fastkv.service.results import Failure
 
 TICK_S = 1.0
 """The interval of progress notifications."""
+PROGRESS_PER_TICK = 2048
+"""If more watches of a node ask for progress notifications, they take turns."""
 RETRY_S = 0.01
 """The interval at which a progress request checks whether the stream's watches have caught up."""
 RESPONSE_BYTES = 1536 << 10
@@ -80,6 +83,8 @@ class WatchService:
         self.streams: set[WatchStream] = set()
         self.watch_count = 0
         """Unlike the registry's count, this includes the detached watches."""
+        self.progress_count = 0
+        """The number of watches that ask for progress notifications."""
         self.queued_bytes = 0
         self.leaderless_limit_s = max(MIN_LEADERLESS_S, LEADERLESS_ELECTIONS * config.raft.election_timeout_ms / 1000)
         self._is_ticking = self._is_advancing = False
@@ -96,7 +101,7 @@ class WatchService:
     def stop(self) -> None:
         """Report progress and end all streams, so that they resume on other nodes from the newest revision."""
         for stream in list(self.streams):
-            stream.notify_progress(only_idle=False)
+            stream.notify_all_progress()
             stream.call.finish(*errors.STOPPED)
 
     def advance_revision(self, revision: int) -> None:
@@ -132,7 +137,7 @@ class EtcdWatch:
 
     __slots__ = (
         "attached", "compacted", "filter", "fragment", "id", "id_field", "is_idle", "prev_after", "revision",
-        "stream", "wants_progress", "was_closed",
+        "stream", "was_closed",
     )  # fmt: skip
 
     def __init__(self, stream: WatchStream, watch_id: int, request: Any, revision: int, prev_after: int) -> None:
@@ -141,12 +146,11 @@ class EtcdWatch:
         self.stream, self.id, self.filter = stream, watch_id, filter_of(request)
         self.id_field: bytes = pb.WatchResponse(watch_id=watch_id).SerializeToString()
         self.fragment: bool = request.fragment
-        self.wants_progress: bool = request.progress_notify
         self.revision = revision
         """No event up to this revision is still to be sent. It may be in the future."""
         self.attached: Watch | None = None
         self.is_idle = True
-        """Whether no event was sent since the last tick."""
+        """Whether no event was sent since its last turn for a progress notification."""
         self.was_closed = False
         """Whether the registry has closed the watch since it last attached."""
         self.compacted = 0
@@ -188,6 +192,9 @@ class WatchStream:
         self._requests: deque[Any] = deque()
         self._watches: dict[int, EtcdWatch] = {}
         self._detached: set[EtcdWatch] = set()
+        self._wanting_progress: OrderedDict[EtcdWatch, None] = OrderedDict()
+        """The watch whose turn is next comes first."""
+        self._due_turns = 0.0
         self._next_id = 0
         self.memory_bytes = 2 * REQUEST_BYTES
         """The memory of the stream, with its watches and its queued requests."""
@@ -222,15 +229,13 @@ class WatchStream:
         self._progress_revision = None
 
     def tick(self) -> int:
-        """Do the periodic work, and return the number of watches."""
+        """Do the periodic work, and return the number of watches that it has visited."""
         self._leaderless_s = 0.0 if self._context.endpoint.has_leader else self._leaderless_s + TICK_S
         if self.call.requires_leader and self._leaderless_s > self._shared.leaderless_limit_s:
             self.call.finish(*errors.NO_LEADER)
         if self._detached:      # nothing signals the end of congestion that other streams have caused
             self._resume()
-        if not self._is_blocked:
-            self.notify_progress(only_idle=True)
-        return len(self._watches)
+        return 0 if self._is_blocked else self._notify_idle_watches()
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
@@ -305,6 +310,9 @@ class WatchStream:
         start = request.start_revision or self._table.revision + 1
         watch = self._watches[watch_id] = EtcdWatch(self, watch_id, request, start - 1, self._table.compact_revision)
         self._shared.watch_count += 1
+        if request.progress_notify:
+            self._wanting_progress[watch] = None
+            self._shared.progress_count += 1
         self.memory_bytes += watch_bytes(watch.filter.start, watch.filter.end)
         self._send(watch_id=watch_id, created=True)
         if start < self._table.compact_revision or self._history.lacks(start - 1):
@@ -357,6 +365,9 @@ class WatchStream:
         if self._watches.pop(watch.id, None) is not None:
             self._shared.watch_count -= 1
             self.memory_bytes -= watch_bytes(watch.filter.start, watch.filter.end)
+        if watch in self._wanting_progress:
+            del self._wanting_progress[watch]
+            self._shared.progress_count -= 1
         self._detached.discard(watch)
         if watch.attached is not None:
             self._registry.cancel(watch.attached)
@@ -370,7 +381,9 @@ class WatchStream:
         after = min(watch.revision, self._table.revision)
         watch.was_closed = False
         # The registry sees no unread bytes, because a watch detaches by itself if its stream is blocked.
-        watch.attached = self._registry.open(watch.filter.in_db(0), after, watch.on_notification, lambda: 0)
+        watch.attached = self._registry.open(
+            watch.filter.in_db(0), after, watch.on_notification, lambda: 0, wants_progress=False
+        )
         self._context.endpoint.wake()
         if watch.attached is None:
             self._interrupt("too many watches on this node")
@@ -421,15 +434,30 @@ class WatchStream:
             return watch.revision
         return max(watch.revision, self._registry.delivered_revision(watch.attached))
 
-    def notify_progress(self, *, only_idle: bool) -> None:
-        """Send progress to the watches that asked for it, except those that start in the future."""
-        newest = self._table.revision
-        for watch in list(self._watches.values()):
-            is_due = watch.wants_progress and (watch.is_idle or not only_idle)
-            if is_due and (revision := self._progress_of(watch)) <= newest:
-                watch.revision = revision
-                self._send(revision, watch_id=watch.id)
+    def notify_all_progress(self) -> None:
+        """Send progress to all watches that asked for it."""
+        for watch in list(self._wanting_progress):
+            self._notify_progress(watch)
+
+    def _notify_idle_watches(self) -> int:
+        """Send progress to the idle ones of this tick's watches. Return the number of turns."""
+        waiting = self._wanting_progress
+        self._due_turns += len(waiting) * PROGRESS_PER_TICK / max(self._shared.progress_count, PROGRESS_PER_TICK)
+        watches = list(islice(waiting, int(self._due_turns)))
+        self._due_turns %= 1
+        for watch in watches:
+            waiting.move_to_end(watch)
+        for watch in watches:
+            if watch.is_idle:
+                self._notify_progress(watch)
             watch.is_idle = True
+        return len(watches)
+
+    def _notify_progress(self, watch: EtcdWatch) -> None:
+        """Send progress to a watch, unless it starts in the future."""
+        if (revision := self._progress_of(watch)) <= self._table.revision:
+            watch.revision = revision
+            self._send(revision, watch_id=watch.id)
 
     def _answer_progress(self) -> None:
         """Answer the pending progress request once all watches have sent their events up to the same revision."""

@@ -41,6 +41,8 @@ MAX_QUEUED_BYTES = 32 << 20
 """Above this size, the queue is drained regardless of the limit per pump."""
 MAX_COLLECTED_BYTES = 64 << 20
 """The events that one pump encodes for all groups together."""
+PROGRESS_TURNS = 40
+"""Watches get their progress notifications in this many turns, so that events never wait behind all of them."""
 
 MANY_SLOTS = b"shards have no common order of changes: watch one key, or a prefix that includes a {tag}"
 
@@ -99,6 +101,8 @@ class Watch:
     """The revision up to which all events were delivered. For a synced watch, this is a lower bound."""
     notified_tick: int
     """The tick of the last notification."""
+    turn: int = -1
+    """Its turn for progress notifications, or -1 if it gets none."""
     allowance_bytes: int = 0
     """The unread bytes of one notification that exceeded the limit by itself. They do not count against the limit."""
 
@@ -138,6 +142,8 @@ class WatchRegistry:
         self._groups: dict[WatchFilter, WatchGroup] = {}
         self._catching_up: dict[Watch, None] = {}
         self._all: set[Watch] = set()
+        self._by_turn: list[dict[Watch, None]] = [{} for _ in range(PROGRESS_TURNS)]
+        self._turns_given = 0
         self._synced_revision = machine.revision
         """All events up to this revision are delivered to the synced watches, or queued."""
         self._queue: deque[Delivery] = deque()
@@ -162,11 +168,12 @@ class WatchRegistry:
     # -- single watches ------------------------------------------------------------------------------------------------
 
     def open(
-        self, watch_filter: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int]
-    ) -> Watch | None:
+        self, watch_filter: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int],
+        *, wants_progress: bool = True,
+    ) -> Watch | None:  # fmt: skip
         """Open a watch after revision `after`, or from now if it is None. Return None on failure.
 
-        `notify` first receives the start revision, or the error.
+        `notify` first receives the start revision, or the error. Without `wants_progress`, an idle watch costs no time.
         """
         revision, history = self._machine.revision, self._machine.history
         begin = revision if after is None else after
@@ -185,6 +192,10 @@ class WatchRegistry:
             if is_on_disk and is_one_key and history.is_unchanged(watch_filter.start, begin):
                 watch.delivered_revision = self._synced_revision
             self._all.add(watch)
+            if wants_progress:      # consecutive watches share a turn, and often the system call that notifies them
+                watch.turn = self._turns_given // NOTIFICATIONS_PER_PUMP % PROGRESS_TURNS
+                self._turns_given += 1
+                self._by_turn[watch.turn][watch] = None
             self._catching_up[watch] = None
             notify(Status.OK, begin, b"")
             return watch
@@ -196,6 +207,8 @@ class WatchRegistry:
             self._closed.pop(watch, None)
             return
         self._all.remove(watch)
+        if watch.turn >= 0:
+            del self._by_turn[watch.turn][watch]
         if watch in self._catching_up:
             del self._catching_up[watch]
         else:
@@ -362,13 +375,18 @@ class WatchRegistry:
             self._leader_seen_at = self._now
         elif before < self._leader_seen_at + self._leader_wait_ticks <= self._now:
             self.close()
-        interval = max(1, self._progress_ticks // 2)       # so that no watch is silent for longer than `progress_ticks`
-        if self._now // interval != before // interval:
-            since = self._now - interval
-            idle = [watch for watch in self._all if watch.notified_tick <= since and watch not in self._catching_up]
-            if idle:
-                self._enqueue(Delivery(None, idle, self._synced_revision, self._synced_revision, b""))
-                self._send_queued()
+        round_ticks = max(1, self._progress_ticks * 4 // 5)
+        since = self._now + round_ticks - self._progress_ticks      # so that no watch is silent for `progress_ticks`
+        first = before * PROGRESS_TURNS // round_ticks
+        for turn in range(first, min(self._now * PROGRESS_TURNS // round_ticks, first + PROGRESS_TURNS)):
+            self._report_progress(self._by_turn[turn % PROGRESS_TURNS], since)
+
+    def _report_progress(self, watches: dict[Watch, None], since: int) -> None:
+        """Notify those of the watches that have had no notification after the tick `since`."""
+        idle = [watch for watch in watches if watch.notified_tick <= since and watch not in self._catching_up]
+        if idle:
+            self._enqueue(Delivery(None, idle, self._synced_revision, self._synced_revision, b""))
+            self._send_queued()
 
     def send_progress(self) -> None:
         """Send the current revision to all synced watches before a shutdown.

@@ -153,6 +153,22 @@ def test_progress_notifications_are_timely_and_follow_all_events() -> None:
     assert revisions[-1] > 40
 
 
+def test_many_idle_watches_get_timely_progress_in_small_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "NOTIFICATIONS_PER_PUMP", 5)
+    node = Node(progress_ticks=100)
+    watchers = [Watcher(node, WatchFilter(b"mine")) for _ in range(5 * module.PROGRESS_TURNS)]
+    node.watches.advance()
+    for _ in range(300):
+        node.put(b"other")
+        node.watches.advance()
+        node.watches.tick()
+        assert not node.watches.has_backlog
+    for watcher in watchers:
+        revisions = [*(revision for _, revision in watcher.answers), 300]
+        assert max(later - earlier for earlier, later in pairwise(revisions)) <= 100
+        assert len(watcher.answers) <= 5
+
+
 def test_nothing_follows_a_cancel_even_in_the_middle_of_an_iteration() -> None:
     node = Node()
     first, second, third = Watcher(node), Watcher(node), Watcher(node, WatchFilter(b"k"))
