@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from fastkv._core.codes import Status
@@ -24,7 +24,9 @@ MAX_SIMILAR_ENTRIES = 20
 """More entries that start with a digit, or with the same word, become a folder, so that they do not hide the others."""
 PAGE_BYTES = 4 << 20
 """A page ends early if its entries have longer keys than this."""
-MAX_MATCH_STEPS = 32_000
+MATCH_STEPS_PER_BYTE = 32
+"""Of a key. Looking for a text of this length succeeds in any key, and a longer one unless the key repeats it."""
+MIN_MATCH_STEPS = 32_000
 WORD = re.compile(rb"[-_.:/]*+[^-_.:/]++[-_.]")
 
 
@@ -107,6 +109,10 @@ class Level:
         self.entries[self._group_at :], self._group = [group], None
 
 
+def _match_steps(key: bytes) -> int:
+    return max(MIN_MATCH_STEPS, MATCH_STEPS_PER_BYTE * len(key))
+
+
 @dataclass(frozen=True)
 class KeySearch:
     """The keys of a range that match a pattern and a type. A request ends after `part_s`, and can be continued."""
@@ -123,7 +129,7 @@ class KeySearch:
         """Add the keys from `position` to a level. Return the start of the next page, if there may be one."""
         deadline_s = time.monotonic() + self.part_s
         while keys := await self.read(position):
-            async for some in in_chunks(keys, SLICE_KEYS):
+            async for some in self._slices(keys):
                 for found in self._select(some):
                     if not level.add(found):
                         return found[0]
@@ -137,13 +143,18 @@ class KeySearch:
         """Count some of the keys from `position`. Also return the start of the rest, if there may be one."""
         count, deadline_s = 0, time.monotonic() + self.part_s
         while keys := await self.read(position):
-            async for some in in_chunks(keys, SLICE_KEYS):
+            async for some in self._slices(keys):
                 count += len(self._select(some))
             position = keys[-1][0] + b"\0"
             if time.monotonic() >= deadline_s:
                 return count, position
             await pause()
         return count, None
+
+    def _slices(self, keys: list[Measured]) -> AsyncIterator[Sequence[Measured]]:
+        """Split keys into the parts between which a search may pause. Long keys make them smaller."""
+        steps = max(_match_steps(each[0]) for each in keys) if self.pattern else MIN_MATCH_STEPS
+        return in_chunks(keys, max(1, SLICE_KEYS * MIN_MATCH_STEPS // steps))
 
     def _select(self, keys: Sequence[Measured]) -> Sequence[Measured]:
         if self.key_type is not None:
@@ -153,7 +164,7 @@ class KeySearch:
         return [each for each in keys if self._matches(each[0])] if self.pattern else keys
 
     def _matches(self, key: bytes) -> bool:
-        if (outcome := match_within(self.pattern, key, MAX_MATCH_STEPS)) is None:
+        if (outcome := match_within(self.pattern, key, _match_steps(key))) is None:
             message = f"the pattern takes too long on a key of {len(key)} bytes; use a shorter pattern"
             raise error_for(Status.INVALID_REQUEST, message)
         return outcome

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv.codec import MAX_KEY_BYTES
 from tests.framework.clients import login_of, redis_client
 from tests.framework.security import add_user, running_secure_cluster
 
@@ -41,6 +42,14 @@ def test_a_user_sees_only_readable_keys(node):
     assert tree(node, "match=web:*&start=a&count", "web") == {"count": 702}
     for query in "", "count", "prefix=web", "match=*web:", "prefix=s&consistency=stale":
         assert tree(node, query, "web")["code"] == "PERMISSION_DENIED"
+
+
+def test_a_search_reads_all_of_the_longest_key(node):
+    key = ("select " * MAX_KEY_BYTES)[: MAX_KEY_BYTES - 6] + "needle"
+    with redis_client(node, db=3) as client:
+        client.mset({key: "v", key[:-1]: "v"})
+    for pattern in ("*needle*", "*select%20select%20select%20*[m-o]eedle*"):
+        assert [entry["key"] for entry in node.request("GET", f"/tree?db=3&match={pattern}")[1]["entries"]] == [key]
 
 
 def test_invalid_input_is_named(node):

@@ -6,9 +6,12 @@ import asyncio
 import random
 from bisect import bisect_left
 from fnmatch import fnmatchcase
+from unittest.mock import AsyncMock
 
 import pytest
 
+from fastkv.codec import MAX_KEY_BYTES
+from fastkv.service import slices
 from fastkv.service.diagnostics import key_tree
 from fastkv.service.diagnostics.key_tree import KeySearch, Level, range_of
 
@@ -52,3 +55,11 @@ def test_a_level_seeks_past_large_folders():
     assert asyncio.run(KeySearch(reader(keys, b"", 100, examined), part_s=60).fill(level, b"")) is None
     assert [entry.prefix or entry.first[0] for entry in level.entries] == [b"0", b"task-", b"user:", b"wait"]
     assert len(examined) < 2000
+
+
+def test_a_search_may_pause_after_each_long_key(monkeypatch):
+    pause = AsyncMock()
+    monkeypatch.setattr(slices, "pause", pause)
+    keys = [b"%*d" % (MAX_KEY_BYTES, number) for number in range(8)]
+    assert asyncio.run(KeySearch(reader(keys, b"", 100, []), b"*7*", part_s=60).count(b"")) == (1, None)
+    assert pause.await_count == len(keys) - 1
