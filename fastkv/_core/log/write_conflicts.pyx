@@ -6,7 +6,7 @@ exactly if their ranks reverse their order. So a write conflicts if an earlier w
 and it is enough to keep the lowest rank for each key.
 """
 
-from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
+from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, qsort, realloc
 from libc.string cimport memset
 
@@ -19,14 +19,23 @@ cdef enum:
     STACK_SLOTS = 256
 
 
-# The start or the end of a range.
-cdef struct Bound:
+# A key, or the start or the end of a range.
+cdef struct Point:
+    uint64_t head                   # eight bytes after the common prefix, which decide most comparisons
     const uint8_t* key
     uint16_t key_len
     uint16_t db
 
 
-# A node of a segment tree, whose leaves are the intervals between the bounds of all ranges.
+# The sorted bounds of all ranges, or the keys that no range may contain if those are fewer.
+cdef struct Points:
+    Point* items
+    uint32_t count
+    uint16_t prefix_len             # of the prefix that all keys and bounds have
+    bint are_keys
+
+
+# A node of a segment tree, whose leaves are the intervals between the points.
 cdef struct Node:
     uint32_t range_rank             # the lowest of the ranges that cover all its leaves
     uint32_t key_rank               # the lowest of the keys in any of its leaves
@@ -141,32 +150,65 @@ cdef inline bint follow_write(Write* write, const Write* earlier) noexcept nogil
 
 
 cdef int check_ranges(WriteList* writes) noexcept nogil:
-    cdef size_t bound_count = 2 * <size_t>writes.ranges
-    cdef size_t tree_bytes = 2 * (bound_count + 1) * sizeof(Node)
-    cdef Bound* bounds = <Bound*>malloc(bound_count * sizeof(Bound))
-    cdef Node* tree = <Node*>malloc(tree_bytes)
+    cdef Points points
+    cdef Node* tree
+    cdef size_t tree_bytes
+    cdef uint32_t i, keys = 0
     cdef int status = Status.OVERLOADED
-    if bounds != NULL and tree != NULL:
-        sort_bounds(writes, bounds)
+    for i in range(writes.count):
+        keys += not writes.items[i].may_repeat
+    if not keys:
+        return Status.OK
+    points.are_keys = keys < 2 * writes.ranges
+    points.count = keys if points.are_keys else 2 * writes.ranges
+    points.prefix_len = common_prefix_len(writes)
+    points.items = <Point*>malloc(points.count * sizeof(Point))
+    tree_bytes = 2 * (<size_t>points.count + 1) * sizeof(Node)
+    tree = <Node*>malloc(tree_bytes)
+    if points.items != NULL and tree != NULL:
+        sort_points(writes, &points)
         memset(tree, 0xFF, tree_bytes)
-        status = Status.WRITTEN_TWICE if has_overlap(writes, bounds, tree) else Status.OK
-    free(bounds)
+        status = Status.WRITTEN_TWICE if has_overlap(writes, &points, tree) else Status.OK
+    free(points.items)
     free(tree)
     return status
 
 
-cdef void sort_bounds(const WriteList* writes, Bound* bounds) noexcept nogil:
+cdef uint16_t common_prefix_len(const WriteList* writes) noexcept nogil:
+    cdef const uint8_t* prefix = writes.items[0].key
+    cdef uint16_t nbytes = writes.items[0].key_len
     cdef uint32_t i
-    cdef size_t count = 0
     for i in range(writes.count):
-        if writes.items[i].is_range:
-            bounds[count] = start_of(&writes.items[i])
-            bounds[count + 1] = end_of(&writes.items[i])
-            count += 2
-    qsort(bounds, count, sizeof(Bound), compare_bounds)
+        nbytes = shared_len(prefix, writes.items[i].key, min(nbytes, writes.items[i].key_len))
+        if writes.items[i].end_len:
+            nbytes = shared_len(prefix, writes.items[i].end, min(nbytes, writes.items[i].end_len))
+    return nbytes
 
 
-cdef bint has_overlap(WriteList* writes, const Bound* bounds, Node* tree) noexcept nogil:
+cdef inline uint16_t shared_len(const uint8_t* one, const uint8_t* other, uint16_t limit) noexcept nogil:
+    cdef uint16_t nbytes = 0
+    while nbytes < limit and one[nbytes] == other[nbytes]:
+        nbytes += 1
+    return nbytes
+
+
+cdef void sort_points(const WriteList* writes, Points* points) noexcept nogil:
+    cdef const Write* write
+    cdef Point* point = points.items
+    cdef uint32_t i
+    for i in range(writes.count):
+        write = &writes.items[i]
+        if points.are_keys and not write.may_repeat:
+            point[0] = start_of(write, points)
+            point += 1
+        elif not points.are_keys and write.is_range:
+            point[0] = start_of(write, points)
+            point[1] = end_of(write, points)
+            point += 2
+    qsort(points.items, points.count, sizeof(Point), compare_points)
+
+
+cdef bint has_overlap(WriteList* writes, const Points* points, Node* tree) noexcept nogil:
     """Add each write to the tree. A range also counts as its first key: if two overlap, one has that of the other."""
     cdef const Write* write
     cdef uint32_t i, first, end
@@ -174,15 +216,15 @@ cdef bint has_overlap(WriteList* writes, const Bound* bounds, Node* tree) noexce
         write = &writes.items[i]
         if write.may_repeat and not write.is_range:
             continue
-        first = leaf_of(start_of(write), bounds, 2 * writes.ranges)
+        first = find_position(start_of(write, points), points, 0, points.count)
         if write.is_range:
-            end = leaf_of(end_of(write), bounds, 2 * writes.ranges)
-            if first >= end:
-                writes.has_empty_range = True
+            end = find_position_near(end_of(write, points), points, first)
+            if first == end:
+                writes.has_empty_range |= not write.may_repeat
                 continue
-            if add_range(tree, first, end, write.rank) < write.rank:
+            if add_range(tree, leaf_at(first, points), leaf_at(end, points), write.rank) < write.rank:
                 return True
-        if not write.may_repeat and add_key(tree, first, write.rank) < write.rank:
+        if not write.may_repeat and add_key(tree, leaf_at(first, points), write.rank) < write.rank:
             return True
     return False
 
@@ -214,32 +256,60 @@ cdef uint32_t add_range(Node* tree, uint32_t first, uint32_t end, uint32_t rank)
     return lowest
 
 
-cdef uint32_t leaf_of(Bound key, const Bound* bounds, uint32_t count) noexcept nogil:
-    """Return the leaf after the last bound that is not above a key. The leaves are the second half of the tree."""
-    cdef uint32_t low = 0
-    cdef uint32_t high = count
+cdef inline uint32_t leaf_at(uint32_t position, const Points* points) noexcept nogil:
+    """The leaves are the second half of the tree."""
+    return points.count + 1 + position
+
+
+cdef inline bint is_before(const Points* points, uint32_t position, const Point* other) noexcept nogil:
+    """A bound comes before an equal key, so that a range has its start but not its end."""
+    cdef int order = compare_points(&points.items[position], other)
+    return order < 0 if points.are_keys else order <= 0
+
+
+cdef uint32_t find_position(Point other, const Points* points, uint32_t low, uint32_t high) noexcept nogil:
+    """Return how many points come before another, but at least `low` and at most `high`."""
     cdef uint32_t middle
     while low < high:
         middle = (low + high) // 2
-        if compare_bounds(&bounds[middle], &key) <= 0:
+        if is_before(points, middle, &other):
             low = middle + 1
         else:
             high = middle
-    return count + 1 + low
+    return low
 
 
-cdef inline Bound start_of(const Write* write) noexcept nogil:
-    return Bound(write.key, write.key_len, write.db)
+cdef uint32_t find_position_near(Point other, const Points* points, uint32_t low) noexcept nogil:
+    """Search in growing strides, because most ranges contain few points."""
+    cdef uint32_t stride = 1
+    while low + stride < points.count and is_before(points, low + stride, &other):
+        low += stride
+        stride *= 2
+    return find_position(other, points, low, min(low + stride, points.count))
 
 
-cdef inline Bound end_of(const Write* write) noexcept nogil:
+cdef inline Point start_of(const Write* write, const Points* points) noexcept nogil:
+    return new_point(write.key, write.key_len, write.db, points.prefix_len)
+
+
+cdef inline Point end_of(const Write* write, const Points* points) noexcept nogil:
     """Return the end of a range. An unbounded one ends at the start of the next database."""
-    return Bound(write.end, write.end_len, <uint16_t>(write.db + (write.end_len == 0)))
+    return new_point(write.end, write.end_len, <uint16_t>(write.db + (write.end_len == 0)), points.prefix_len)
 
 
-cdef int compare_bounds(const void* one, const void* other) noexcept nogil:
-    cdef const Bound* a = <const Bound*>one
-    cdef const Bound* b = <const Bound*>other
+cdef inline Point new_point(const uint8_t* key, uint16_t key_len, uint16_t db, int prefix_len) noexcept nogil:
+    cdef uint64_t head = 0
+    cdef int at
+    for at in range(prefix_len, prefix_len + 8):
+        head = head << 8 | (key[at] if at < key_len else 0)
+    return Point(head, key, key_len, db)
+
+
+cdef inline int compare_points(const void* one, const void* other) noexcept nogil:
+    cdef const Point* a = <const Point*>one
+    cdef const Point* b = <const Point*>other
     if a.db != b.db:
         return <int>a.db - <int>b.db
+    if a.head != b.head:
+        return -1 if a.head < b.head else 1
     return compare_keys(a.key, a.key_len, b.key, b.key_len)

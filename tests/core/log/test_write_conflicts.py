@@ -18,21 +18,22 @@ from fastkv.wire.requests import Delete, DeleteRange, Get, Put, Txn
 from tests.core.serving_table import Node
 
 KEYS = [b"a", b"a\0", b"aa", b"b", b"c", b"d", b"e", b"f"]
+KEY_SETS = [KEYS, [b"prefix/" + key for key in [b"", *KEYS]], [b"a", *(b"the same start" + key for key in KEYS)]]
 
 
-def random_step(random, depth):
+def random_step(random, keys, depth):
     kind = random.random()
-    key = random.choice(KEYS)
+    key = random.choice(keys)
     db = random.choice((0, 0, 1))
     if kind < 0.35 and depth:
-        return Txn((), random_branch(random, depth - 1), random_branch(random, depth - 1))
+        return Txn((), random_branch(random, keys, depth - 1), random_branch(random, keys, depth - 1))
     if kind < 0.55:
-        return DeleteRange(key, random.choice([b"", *KEYS]), db=db)
+        return DeleteRange(key, random.choice([b"", *keys]), db=db)
     return Delete(key, db=db) if kind < 0.7 else Put(key, b"", db=db)
 
 
-def random_branch(random, depth):
-    return [random_step(random, depth) for _ in range(random.choice((0, 1, 1, 2, 2, 3)))]
+def random_branch(random, keys, depth):
+    return [random_step(random, keys, depth) for _ in range(random.choice((0, 1, 1, 2, 2, 3)))]
 
 
 def writes_of(txn, outside):
@@ -46,17 +47,17 @@ def writes_of(txn, outside):
                 yield step, path
 
 
-def keys_of(step):
+def keys_of(step, keys):
     if isinstance(step, DeleteRange):
-        return {(step.db, key) for key in KEYS if step.start <= key and (not step.end or key < step.end)}
+        return {(step.db, key) for key in keys if step.start <= key and (not step.end or key < step.end)}
     return {(step.db, step.key)}
 
 
-def has_conflict(txn):
+def has_conflict(txn, keys):
     for (one, one_path), (other, other_path) in combinations(writes_of(txn, {}), 2):
         is_exclusive = any(other_path.get(name, branch) != branch for name, branch in one_path.items())
         may_overlap = txn.etcd_rules and not isinstance(one, Put) and not isinstance(other, Put)
-        if keys_of(one) & keys_of(other) and not is_exclusive and not may_overlap:
+        if keys_of(one, keys) & keys_of(other, keys) and not is_exclusive and not may_overlap:
             return True
     return False
 
@@ -67,9 +68,10 @@ def test_exactly_the_conflicting_transactions_are_refused(etcd_rules):
     node = Node(LARGE_TXN_MIN_VERSION)
     outcomes = Counter()
     for _ in range(1000):
-        txn = Txn((), random_branch(random, 5), random_branch(random, 5), etcd_rules=etcd_rules)
+        keys = random.choice(KEY_SETS)
+        txn = Txn((), random_branch(random, keys, 5), random_branch(random, keys, 5), etcd_rules=etcd_rules)
         result = node.do(txn)
-        assert result == Status.WRITTEN_TWICE if has_conflict(txn) else isinstance(result, TxnResult), txn
+        assert result == Status.WRITTEN_TWICE if has_conflict(txn, keys) else isinstance(result, TxnResult), txn
         outcomes[result == Status.WRITTEN_TWICE] += 1
     assert min(outcomes.values()) > 100
 
