@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
+from io import BytesIO
 from itertools import groupby, islice
 from operator import itemgetter
 
@@ -244,13 +245,17 @@ def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[N
             yield
     distinct = (next(same) for _, same in groupby(merge(*parts), itemgetter(0)))
     listed = (Lease(one, ttl, max(0, deadline - now_ms), keys) for one, ttl, deadline, keys in distinct)
-    chunks, count = [], 0
+    out = BytesIO()     # joining the chunks would be one long step
+    out.write(encode_leases_header(unix_ms, 0, 0))
+    count = 0
     while some := list(islice(listed, CHUNK_ITEMS)):
-        chunks.append(encode_lease_list(some))
+        out.write(encode_lease_list(some))
         count += len(some)
         if len(some) == CHUNK_ITEMS:
             yield
-    deliver(Status.OK, 0, 0, b"".join([encode_leases_header(unix_ms, count, 0), *chunks]))
+    out.seek(0)
+    out.write(encode_leases_header(unix_ms, count, 0))
+    deliver(Status.OK, 0, 0, out.getvalue())
 
 
 def _deliver_lease(caller: Caller, db: int, unix_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:

@@ -17,7 +17,7 @@ from fastkv.codec.items import PAGE, ROW
 from fastkv.codec.record import RECORD_HEADER, TTL_FLAG
 from fastkv.wire.client import decode_scan_head
 from fastkv.wire.requests import Delete, Get, LeaseWrite, Put, Range, Txn, Write
-from fastkv.wire.transactions import decode_results, has_succeeded
+from fastkv.wire.transactions import has_succeeded, locate_results
 from fastkv.wire.watches import Lease as Lease
 from fastkv.wire.watches import decode_leases_at, lease_count_of
 
@@ -132,12 +132,14 @@ class TxnResult:
     With `etcd_rules`, each result has the revision after its own step, which is lower until a step changes a key.
     """
 
-    __slots__ = ("_encoded", "_etcd_rules", "_txn", "dropped", "revision", "succeeded")
+    __slots__ = ("_encoded", "_end", "_etcd_rules", "_start", "_txn", "dropped", "revision", "succeeded")
 
     def __init__(self, txn: Txn, revision: int, encoded: bytes, dropped: bool = False) -> None:
         self._txn = txn
         self._etcd_rules = txn.etcd_rules
         self._encoded = encoded
+        self._start = 0
+        self._end = len(encoded)
         self.revision = revision
         self.succeeded = has_succeeded(encoded)
         self.dropped = dropped
@@ -145,18 +147,28 @@ class TxnResult:
 
     def __iter__(self) -> Iterator[StepResult]:
         steps = self._txn.then if self.succeeded else self._txn.otherwise
-        for step, result in zip(steps, decode_results(self._encoded), strict=True):
-            revision = result.revision if self._etcd_rules else self.revision
+        results = locate_results(self._encoded, self._start, self._end)
+        for step, (status, flags, own_revision, start, end) in zip(steps, results, strict=True):
+            revision = own_revision if self._etcd_rules else self.revision
+            if isinstance(step, Txn):
+                yield self._nested(step, revision, start, end)
+                continue
+            answer = self._encoded[start:end]
             if isinstance(step, Get):
-                yield GetResult(decode_record(result.answer), None, revision if self._etcd_rules else 0)
+                yield GetResult(decode_record(answer), None, revision if self._etcd_rules else 0)
             elif isinstance(step, Range):
-                yield Page(result.answer, is_step=True)
-            elif isinstance(step, Txn):
-                nested = TxnResult(step, revision, result.answer)
-                nested._etcd_rules = self._etcd_rules
-                yield nested
+                yield Page(answer, is_step=True)
             else:
-                yield decode_write(step, result.status, result.created, revision, result.answer)
+                yield decode_write(step, status, bool(flags & 1), revision, answer)
+
+    def _nested(self, txn: Txn, revision: int, start: int, end: int) -> TxnResult:
+        """Return a result that shares this one's bytes. Otherwise each level would keep a copy."""
+        nested = TxnResult(txn, revision, self._encoded[start : start + 1])
+        nested._etcd_rules = self._etcd_rules
+        nested._encoded = self._encoded
+        nested._start = start
+        nested._end = end
+        return nested
 
 
 StepResult = GetResult | Page | WriteResult | TxnResult
@@ -213,13 +225,14 @@ class Events:
 
 
 class Leases:
-    """All leases of the cluster, of which there may be a million."""
+    """All leases of the cluster, of which there may be millions."""
 
-    __slots__ = ("_encoded", "count")
+    __slots__ = ("_encoded", "count", "nbytes")
 
     def __init__(self, encoded: bytes) -> None:
         self._encoded = encoded
         self.count = lease_count_of(encoded)
+        self.nbytes = len(encoded)
 
     def at(self, positions: Sequence[int]) -> list[Lease]:
         """Return the leases at these positions, which are below `count`."""

@@ -140,15 +140,21 @@ def has_succeeded(answer: bytes) -> bool:
 
 def decode_results(answer: bytes) -> Iterator[StepResult]:
     """Yield the step results of an encoded outcome. Raises ValueError if it is invalid."""
-    at = 8
-    while at < len(answer):
-        if at + RESULT_BYTES > len(answer):
-            raise ValueError(f"truncated step result in {len(answer)} bytes of results")
-        status, flags, _, nbytes, revision = _RESULT.unpack_from(answer, at)
+    for status, flags, revision, start, end in locate_results(answer, 0, len(answer)):
+        yield StepResult(Status(status), bool(flags & 1), answer[start:end], revision)
+
+
+def locate_results(data: bytes, start: int, end: int) -> Iterator[tuple[int, int, int, int, int]]:
+    """Yield the status, flags, revision, start and end of each answer in the outcome `data[start:end]`."""
+    at = start + 8
+    while at < end:
+        if at + RESULT_BYTES > end:
+            raise ValueError(f"truncated step result in {end - start} bytes of results")
+        status, flags, _, nbytes, revision = _RESULT.unpack_from(data, at)
         at += RESULT_BYTES
-        if at + nbytes > len(answer):
-            raise ValueError(f"truncated step result in {len(answer)} bytes of results")
-        yield StepResult(Status(status), bool(flags & 1), answer[at : at + nbytes], revision)
+        if at + nbytes > end:
+            raise ValueError(f"truncated step result in {end - start} bytes of results")
+        yield status, flags, revision, at, at + nbytes
         at += nbytes
 
 

@@ -313,6 +313,17 @@ cdef class BinaryConnection(BaseConnection):
             memcpy(at + FRAME_HEADER_BYTES + head_bytes, body, body_bytes)
         return self.mark_dirty()
 
+    def reply_uncopied(self, uint64_t request_id, uint8_t opcode, bytes body not None, received_us):
+        """Reply OK to a read, and pass the body to the transport as it is. Copying hundreds of MB would be a stall."""
+        if self.transport is None or self.is_congested(0):
+            self.reply(request_id, opcode, Status.OK, 0, body, received_us)
+            return
+        self.reply(request_id, opcode, Status.OK, 0, b"", received_us)
+        if self.transport is not None:
+            store_u32(self.out.data + self.out.length - FRAME_HEADER_BYTES, <uint32_t>len(body))
+            self.send()
+            self.enqueue(body)
+
     def begin_drain(self):
         """Stop reading a client's requests. Those already accepted are still answered."""
         if self.role == CLIENT:

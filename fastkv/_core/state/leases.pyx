@@ -32,7 +32,8 @@ cdef extern from *:
 
 cdef enum:
     FIRST_BUCKETS = 64
-    LISTED_BUCKETS = 1 << 20        # in one part of the list of leases
+    LISTED_BUCKETS = 1 << 20        # the list of leases copies this many at once
+    SORTED_LEASES = 1 << 15         # and sorts this many
     PREFETCHED_BUCKETS = 16
     VISIT_WORK = 64                 # a visit in the heap takes about as long as copying this many bytes
 
@@ -55,14 +56,21 @@ cdef inline uint64_t digest_of(const Lease* lease) noexcept nogil:
     return digest_numbers(lease.lease_id, stored_ttl(lease), lease.expiry.deadline, lease.owner, OF_LEASE)
 
 
-cdef inline size_t bucket_of(uint64_t lease_id, size_t buckets) noexcept nogil:
-    """Hash a lease ID. Chosen IDs may differ only in their high bits.
-
-    The table grows by one bucket at a time (linear hashing), because rehashing millions of leases takes seconds.
-    """
+cdef inline size_t bucket_of_hash(size_t hash, size_t buckets) noexcept nogil:
+    """Both tables grow by one bucket at a time (linear hashing), because rehashing millions of items takes seconds."""
     cdef size_t mask = UINT64_MAX >> leading_zeros(buckets - 1)
-    cdef size_t bucket = ((lease_id ^ (lease_id >> 32)) * <uint64_t>0x9E3779B97F4A7C15 >> 32) & mask
+    cdef size_t bucket = hash & mask
     return bucket if bucket < buckets else bucket & mask >> 1
+
+
+cdef inline size_t bucket_of(uint64_t lease_id, size_t buckets) noexcept nogil:
+    """Hash a lease ID. Chosen IDs may differ only in their high bits."""
+    return bucket_of_hash((lease_id ^ (lease_id >> 32)) * <uint64_t>0x9E3779B97F4A7C15 >> 32, buckets)
+
+
+cdef inline size_t source_of(size_t added) noexcept nogil:
+    """Return the bucket from which a new one takes its items. It is 0 if the table needs twice the room."""
+    return added ^ <size_t>1 << 63 - leading_zeros(added)
 
 
 cdef inline uint64_t digest_time(uint64_t time_ms, int64_t offset_ms) noexcept nogil:
@@ -108,7 +116,9 @@ cdef class Leases:
         self.time_ms = self.digest = 0
         self.dropped = WriteBuffer()
         self.time_changed = False
-        self.grow_keys()
+        reserve_key_buckets(self, FIRST_BUCKETS)
+        memset(self.key_table, 0, FIRST_BUCKETS * sizeof(ExpiringKey*))
+        self.key_buckets = FIRST_BUCKETS
         reserve_buckets(self, FIRST_BUCKETS)
         memset(self.leases, 0, FIRST_BUCKETS * sizeof(Lease*))
         self.lease_buckets = FIRST_BUCKETS
@@ -181,14 +191,14 @@ cdef class Leases:
             lease.count += 1
             lease.key_bytes += key_len
             lease.attachments += 1
-        entry.chained = self.key_table[hash & (self.key_buckets - 1)]
-        self.key_table[hash & (self.key_buckets - 1)] = entry
+        entry.chained = self.key_table[bucket_of_hash(hash, self.key_buckets)]
+        self.key_table[bucket_of_hash(hash, self.key_buckets)] = entry
         self.expiring_key_count += 1
         self.db_counts[db_of(key, key_len)] += 1
         return 0
 
     cdef ExpiringKey* find_key(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        cdef ExpiringKey* entry = self.key_table[hash & (self.key_buckets - 1)]
+        cdef ExpiringKey* entry = self.key_table[bucket_of_hash(hash, self.key_buckets)]
         while entry != NULL and not (
                 entry.hash == hash and entry.key_len == key_len and memcmp(entry_key(entry), key, key_len) == 0):
             entry = entry.chained
@@ -198,7 +208,7 @@ cdef class Leases:
         cdef ExpiringKey* entry
         cdef int i
         for i in range(count):
-            entry = self.key_table[hashes[i] & (self.key_buckets - 1)]
+            entry = self.key_table[bucket_of_hash(hashes[i], self.key_buckets)]
             if entry != NULL:
                 prefetch(&entry.chained)
 
@@ -219,7 +229,7 @@ cdef class Leases:
                 entry.previous.next = entry.next
             else:
                 entry.lease.first = entry.next
-        link = &self.key_table[hash & (self.key_buckets - 1)]
+        link = &self.key_table[bucket_of_hash(hash, self.key_buckets)]
         while link[0] != entry:
             link = &link[0].chained
         link[0] = entry.chained
@@ -228,20 +238,27 @@ cdef class Leases:
         free(entry)
 
     cdef int grow_keys(self) except -1:
-        cdef size_t count = self.key_buckets * 2 if self.key_buckets else FIRST_BUCKETS
-        cdef ExpiringKey** grown = <ExpiringKey**>calloc(count, sizeof(ExpiringKey*))
+        """Add a bucket, which takes some keys of one other."""
+        cdef size_t added = self.key_buckets
+        cdef size_t source = source_of(added)
+        cdef ExpiringKey** link
         cdef ExpiringKey* entry
-        cdef size_t bucket
-        if grown == NULL:
-            raise MemoryError(f"out of memory allocating a table of {count} expiring keys")
-        for bucket in range(self.key_buckets):
-            while self.key_table[bucket] != NULL:
-                entry = self.key_table[bucket]
-                self.key_table[bucket] = entry.chained
-                entry.chained = grown[entry.hash & (count - 1)]
-                grown[entry.hash & (count - 1)] = entry
-        free(self.key_table)
-        self.key_table, self.key_buckets = grown, count
+        if not source:
+            reserve_key_buckets(self, 2 * added)
+        self.key_table[added] = NULL
+        self.key_buckets += 1
+        entry = self.key_table[source + PREFETCHED_BUCKETS]
+        if entry != NULL:
+            prefetch(&entry.chained)
+        link = &self.key_table[source]
+        while link[0] != NULL:
+            entry = link[0]
+            if bucket_of_hash(entry.hash, self.key_buckets) == added:
+                link[0] = entry.chained
+                entry.chained = self.key_table[added]
+                self.key_table[added] = entry
+            else:
+                link = &entry.chained
         return 0
 
     # -- leases ------------------------------------------------------------------------------------------------------
@@ -341,7 +358,7 @@ cdef class Leases:
     cdef int grow_leases(self) except -1:
         """Add a bucket, which takes some leases of one other."""
         cdef size_t added = self.lease_buckets
-        cdef size_t source = added ^ <size_t>1 << 63 - leading_zeros(added)
+        cdef size_t source = source_of(added)
         cdef Lease** link
         cdef Lease* lease
         if not source:
@@ -456,6 +473,10 @@ cdef class Leases:
         cdef int db
         return {db: self.db_counts[db] for db in range(256) if self.db_counts[db]}
 
+    def count_key_buckets(self):
+        """Return the size of the table of expiring keys, for tests."""
+        return self.key_buckets
+
     def list_leases(self):
         """Return (ID, TTL in ms, deadline, key count) for every lease, sorted by ID."""
         return list(merge(*map(LISTED_LEASE.iter_unpack, self.pack_leases())))
@@ -463,12 +484,16 @@ cdef class Leases:
     def pack_leases(self):
         """Yield the same in parts of sorted `LISTED_LEASE`s. Creating and sorting a million tuples takes seconds.
 
-        Up to a million leases are one part. If leases are granted between two parts, another may be in both.
+        Up to a million leases are copied at once. If leases are granted between two copies, another may be in both.
         """
         cdef size_t first = 0, stop
+        cdef WriteBuffer copied = WriteBuffer()
+        cdef Py_ssize_t at
         while first < self.lease_buckets:
             stop = min(first + LISTED_BUCKETS, self.lease_buckets)
-            yield pack_buckets(self, first, stop)
+            copy_buckets(self, first, stop, copied)
+            for at in range(0, copied.length, SORTED_LEASES * sizeof(ListedLease)):
+                yield sorted_part(copied, at)
             first = stop
 
     def describe_lease(self, uint64_t lease_id):
@@ -545,6 +570,14 @@ cdef class Leases:
             self.attach(<const uint8_t*><const char*>key, len(key), lease)
 
 
+cdef int reserve_key_buckets(Leases leases, size_t count) except -1:
+    cdef ExpiringKey** buckets = <ExpiringKey**>realloc(leases.key_table, count * sizeof(ExpiringKey*))
+    if buckets == NULL:
+        raise MemoryError(f"out of memory allocating a table of {count} expiring keys")
+    leases.key_table = buckets
+    return 0
+
+
 cdef int reserve_buckets(Leases leases, size_t count) except -1:
     cdef Lease** buckets = <Lease**>realloc(leases.leases, count * sizeof(Lease*))
     cdef Lease** changed = NULL
@@ -557,11 +590,11 @@ cdef int reserve_buckets(Leases leases, size_t count) except -1:
     return 0
 
 
-cdef bytes pack_buckets(Leases leases, size_t first, size_t stop):
-    cdef WriteBuffer out = WriteBuffer()
+cdef int copy_buckets(Leases leases, size_t first, size_t stop, WriteBuffer out) except -1:
     cdef ListedLease listed
     cdef Lease* lease
     cdef size_t bucket
+    out.length = 0
     for bucket in range(first, stop):
         prefetch(leases.leases[min(bucket + PREFETCHED_BUCKETS, stop - 1)])
         lease = leases.leases[bucket]
@@ -569,9 +602,13 @@ cdef bytes pack_buckets(Leases leases, size_t first, size_t stop):
             listed = ListedLease(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count)
             out.put(<const uint8_t*>&listed, sizeof(listed))
             lease = lease.chained
-    if out.length:
-        qsort(out.data, out.length // sizeof(ListedLease), sizeof(ListedLease), compare_ids)
-    return out.take()
+    return 0
+
+
+cdef bytes sorted_part(WriteBuffer copied, Py_ssize_t at):
+    cdef size_t count = min(<size_t>(copied.length - at) // sizeof(ListedLease), <size_t>SORTED_LEASES)
+    qsort(copied.data + at, count, sizeof(ListedLease), compare_ids)
+    return PyBytes_FromStringAndSize(<const char*>copied.data + at, count * sizeof(ListedLease))
 
 
 cdef inline void mark_changed(Leases leases, Lease* lease) noexcept nogil:

@@ -58,6 +58,8 @@ log = logging.getLogger(__name__)
 HELLO_TIMEOUT_S = 5.0
 PEER_BATCH_BYTES = 32 << 20
 """A peer's frame may always exceed the largest entry by this much, because the peer's settings size its batches."""
+MAX_COPIED_BYTES = 64 << 10
+"""A longer list of leases bypasses the buffer of its connection."""
 REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
 """The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
 LARGE_REPORTS = ("usage", "clients", "slowlog")
@@ -439,7 +441,11 @@ class BinaryServer:
         received_us = self._node.outbox.stats.now_us
 
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
-            self._reply(connection, request_id, Opcode.LEASES, status, payload, received_us)
+            if status == Status.OK and len(payload) > MAX_COPIED_BYTES:
+                connection.reply_uncopied(request_id, Opcode.LEASES, payload, received_us)
+                self._node.ingress.request_wake()
+            else:
+                self._reply(connection, request_id, Opcode.LEASES, status, payload, received_us)
 
         if len(body) == 8:
             self._service.encoded.leases(connection.caller, int.from_bytes(body, "little"), deliver, db)

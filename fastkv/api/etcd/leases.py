@@ -91,7 +91,18 @@ async def _list(requests: Requests, message: Any) -> None:
         return bytes(some.SerializeToString())
 
     # Concatenated protobuf messages are one message with the repeated fields of all.
-    map_in_chunks(range(found.count), encode, lambda chunks: requests.call.respond(b"".join([head, *chunks])))
+    map_in_chunks(range(found.count), encode, lambda chunks: _respond_in_parts(requests.call, [head, *chunks]))
+
+
+def _respond_in_parts(call: Call, parts: list[bytes]) -> None:
+    """Send one message, if possible without copying all of it in one step."""
+    if not call.sends_parts:
+        call.respond(b"".join(parts))
+        return
+    call.begin_message(sum(map(len, parts)))
+    for part in parts:
+        call.send_part(part)
+    call.finish()
 
 
 class KeepAliveService:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any
 
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid, ttl_to_ms
 from fastkv.api.http.request import Context, Request
-from fastkv.api.http.responses import json_body, read_error, set_bytes
+from fastkv.api.http.responses import JSON, json_body, read_error, set_bytes
 from fastkv.service.results import Failure, Lease, Leases, LeaseWithKeys, WriteResult
-from fastkv.service.slices import map_in_chunks
+from fastkv.service.slices import CHUNK_ITEMS
 from fastkv.wire.requests import GrantLease, KeepLeaseAlive, LeaseWrite, RevokeLease
 
 PREFIX = b"/lease/"
@@ -72,15 +72,41 @@ def leases(context: Context, request: Request) -> None:
 def _leases_done(request: Request, found: Leases | Failure) -> None:
     if isinstance(found, Failure):
         request.fail(read_error(found))
-        return
+    elif found.count <= CHUNK_ITEMS:
+        request.respond_json(200, {"leases": [_lease_json(info) for info in found.at(range(found.count))]})
+    else:
+        _LongList(request, found).send_chunk()
 
-    def encode_chunk(positions: Sequence[int]) -> bytes:
-        return json_body([_lease_json(info) for info in found.at(positions)]).strip(b"[]\n")
 
-    def respond(chunks: list[bytes]) -> None:
-        request.respond(200, b'{"leases":[%b]}\n' % b",".join(chunks))
+class _LongList:
+    """Sends a list of leases one chunk at a time, as fast as the client reads."""
 
-    map_in_chunks(range(found.count), encode_chunk, respond)
+    def __init__(self, request: Request, found: Leases) -> None:
+        self._request = request
+        self._found = found
+        self._sent = 0
+        self.memory_bytes = found.nbytes
+        request.long_lived = self
+        request.start_stream(JSON)
+
+    def send_chunk(self) -> None:
+        """Send the next leases."""
+        positions = range(self._sent, min(self._sent + CHUNK_ITEMS, self._found.count))
+        text = b"," if self._sent else b'{"leases":['
+        text += json_body([_lease_json(info) for info in self._found.at(positions)]).strip(b"[]\n")
+        self._sent = positions.stop
+        if self._sent < self._found.count:
+            self._request.send(text, then=self.send_chunk)
+        else:
+            self._request.long_lived = None
+            self._request.end_stream(text + b"]}\n")
+
+    def finish_now(self) -> None:
+        """Continue, because the list ends by itself."""
+
+    def cancel(self) -> None:
+        """Release the list."""
+        self._request.long_lived = self._request.produce = None
 
 
 def lease(context: Context, request: Request) -> None:

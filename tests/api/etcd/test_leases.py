@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import queue
+import struct
 from types import SimpleNamespace
 
 import grpc
@@ -13,8 +14,10 @@ from fastkv.api.etcd.retries import Requests
 from fastkv.api.etcd.schema import pb
 from fastkv.service.results import Failure
 from fastkv.testing import TemporaryCluster
-from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.client import TIMEOUT_S, EtcdClient, etcd_client
+from tests.framework.clients import binary_client
 from tests.framework.cluster import eventually
+from tests.framework.security import running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -91,11 +94,14 @@ def test_keep_alives_are_answered_in_order_before_the_stream_ends(server):
     assert keep_alive(server, []) == []
 
 
-def test_a_list_of_several_chunks_is_complete(etcd):
+def test_a_list_of_several_chunks_is_complete(cluster, etcd):
     calls = [etcd.stub("Lease/LeaseGrant").future(pb.LeaseGrantRequest(TTL=600)) for _ in range(2100)]
     granted = {call.result(TIMEOUT_S).ID for call in calls}
     assert len(granted) == 2100
     assert granted <= {lease.ID for lease in etcd.call("Lease/LeaseLeases").leases}
+    with cluster.connect() as kv:
+        for _ in range(2):      # the first reply leaves the connection intact
+            assert granted <= {lease.lease_id for lease in kv.leases().leases}
 
 
 def test_a_lock_passes_in_order_of_arrival_and_skips_cancelled_waiters(server):
@@ -197,3 +203,15 @@ def test_streams_and_waiters_outlive_the_leader():
             assert [response.TTL for response in responses] == [600]
             released = client.call("Lock/Unlock", key=held.key).header.revision
             assert waiter.result().header.revision >= released
+
+
+@pytest.mark.long
+def test_every_api_lists_many_leases_over_tls(tmp_path):
+    ids = list(range(1, 70_001))
+    with running_secure_cluster(tmp_path, 1, auth=False, etcd=True, in_process=True) as (node,):
+        record = struct.pack("<QQ", 600_000, 1 << 50)
+        node.call(lambda: node.runtime.node.leases.load((b"L" + each.to_bytes(8), record) for each in ids))
+        with etcd_client(node) as client, binary_client(node) as kv:
+            assert [lease.ID for lease in client.call("Lease/LeaseLeases").leases] == ids
+            assert [lease.lease_id for lease in kv.leases().leases] == ids
+        assert [each["lease"] for each in node.request("GET", "/lease")[1]["leases"]] == ids

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv.api.http import leases
 from fastkv.chaos.polling import eventually
-from fastkv.service import slices
 from tests.api.http.harness import HttpApi
 
 
@@ -34,8 +34,9 @@ def test_keys_expire_with_their_lease(api: HttpApi) -> None:
 def test_long_lists_are_sent_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     granted = [api.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
     at_once = api.request("GET", "/lease").json
-    monkeypatch.setattr(slices, "CHUNK_ITEMS", 2)
-    assert api.request("GET", "/lease").json == at_once
+    monkeypatch.setattr(leases, "CHUNK_ITEMS", 2)
+    answer = api.request("GET", "/lease")
+    assert (answer.headers["transfer-encoding"], answer.json) == ("chunked", at_once)
     assert {one["lease"] for one in at_once["leases"]} >= set(granted)
 
 

@@ -46,7 +46,7 @@ def test_a_list_in_parts_misses_no_lease_while_the_table_grows() -> None:
     first = next(parts)
     grant(100)
     listed = {lease_id for part in (first, *parts) for lease_id, *_ in LISTED_LEASE.iter_unpack(part)}
-    assert len(first) < 1_100_000 * LISTED_LEASE.size
+    assert len(first) < 50_000 * LISTED_LEASE.size
     assert listed.issuperset(range(1, 1_100_001))
 
 
@@ -64,6 +64,18 @@ def test_a_long_key_counts_as_several_when_it_expires() -> None:
     puts = [(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, lease=TTL_FLAG | 10)) for key in keys]
     apply(table, [time(1), *puts, time(20, 16)])
     assert table.key_count == 1
+
+
+def test_the_table_of_expiring_keys_grows_by_one_bucket_at_a_time() -> None:
+    table = Table({}.get)
+    keys = [b"%d" % number for number in range(1000)]
+    apply(table, [time(1)])
+    for index, key in enumerate(keys, start=2):
+        before = table.leases.count_key_buckets()
+        apply(table, [(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, lease=TTL_FLAG | 10))], index)
+        assert table.leases.expiring_key_count <= table.leases.count_key_buckets() <= before + 1
+    apply(table, [(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key)) for key in keys[1:]], len(keys) + 2)
+    assert table.leases.expiring_key_count == 1
 
 
 def test_a_checkpoint_takes_exactly_the_changed_leases() -> None:
