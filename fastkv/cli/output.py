@@ -54,11 +54,11 @@ def covered_shard() -> str:
     return str(context.meta.get(COVERED_SHARD, "")) if context else ""
 
 
-def print_json(value: Any) -> None:
+def print_json(value: Any, encode: Callable[[Any], bytes] = dumps) -> None:
     """Print a JSON document on one line, in UTF-8 regardless of the terminal's encoding, with the shard it covers."""
     if isinstance(value, dict) and (shard := covered_shard()):
         value = {"shard": shard, **value}
-    click.echo(dumps(value))
+    click.echo(encode(value))
 
 
 def fail(message: str, code: str, status: Exit, *, as_json: bool = False, **more: Any) -> NoReturn:

@@ -50,8 +50,10 @@ FIELDS = {
 }
 """The fields of each operation. A string in place of the object is short for the first field."""
 VERBS = (*FIELDS, "txn")
-MAX_LEVELS = 48
+MAX_LEVELS = 129
 """As in `_core/log/txn_codec.pxd`, which a client may lack."""
+PLACE_CHARS = 200
+"""Each step keeps its location, so only the end of a longer one is kept."""
 BASE64 = "_base64"
 _BINARY = frozenset(name + BASE64 for name in ("key", "value", "prefix", "start", "end"))
 
@@ -226,6 +228,8 @@ class _Parser:
         if not isinstance(elements, list):
             obj.fail(f"{part} must be a list")
         place = f"{obj.place}.{part}" if obj.place else part
+        if len(place) > PLACE_CHARS:
+            place = "..." + place[-PLACE_CHARS:].partition(".")[2]
         self._steps += len(elements)
         if self._max_steps is not None and self._steps > self._max_steps:
             message = (

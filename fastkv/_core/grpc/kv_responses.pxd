@@ -14,8 +14,8 @@ cdef class ResponseWriter:
     cdef WriteBuffer out
 
     cdef bytes respond(self, Endpoint endpoint, bytes plan, uint64_t revision, Key payload)
-    cdef Py_ssize_t begin_field(self, uint8_t number) except -1
-    cdef int end_field(self, Py_ssize_t begin) except -1
+    cdef Py_ssize_t begin_field(self, uint8_t number, Py_ssize_t expected) except -1
+    cdef int end_field(self, Py_ssize_t begin, Py_ssize_t expected) except -1
     cdef int put_number(self, uint8_t number, uint64_t value) except -1
     cdef int put_item(self, uint8_t number, KeyValue kv, uint8_t options) except -1
     cdef int put_items(self, uint8_t number, const uint8_t* entry, const Result* read) except -1

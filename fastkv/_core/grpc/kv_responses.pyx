@@ -9,7 +9,7 @@ from libc.string cimport memmove
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES, RESULT_BYTES, Status
-from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, read_span
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span
 from fastkv._core.grpc.call cimport Endpoint
 from fastkv._core.grpc.kv_requests cimport (
     IS_RANGE, Method, PLAN_HEADER_BYTES, WANTS_COUNT_ONLY, WANTS_KEYS_ONLY, WANTS_PREVIOUS,
@@ -53,18 +53,21 @@ cdef class ResponseWriter:
             self.put_operation(entry, &results, False)
         return self.out.take()
 
-    cdef Py_ssize_t begin_field(self, uint8_t number) except -1:
-        """Start a message field, assuming that its length takes one byte. Return the position of its contents."""
-        begin_message_field(self.out.extend(2), number, 0)
+    cdef Py_ssize_t begin_field(self, uint8_t number, Py_ssize_t expected) except -1:
+        """Start a message field of about `expected` bytes. Return the position of its contents."""
+        begin_message_field(self.out.extend(1 + varint_bytes(expected)), number, expected)
         return self.out.length
 
-    cdef int end_field(self, Py_ssize_t begin) except -1:
+    cdef int end_field(self, Py_ssize_t begin, Py_ssize_t expected) except -1:
+        """Write the length of a field. Move its contents if the length takes more or fewer bytes than expected."""
         cdef Py_ssize_t nbytes = self.out.length - begin
-        cdef Py_ssize_t extra = varint_bytes(nbytes) - 1
-        if extra:
-            self.out.extend(extra)
-            memmove(self.out.data + begin + extra, self.out.data + begin, nbytes)
-        write_varint(self.out.data + begin - 1, nbytes)
+        cdef Py_ssize_t length_at = begin - varint_bytes(expected)
+        cdef Py_ssize_t moved_to = length_at + varint_bytes(nbytes)
+        if moved_to != begin:
+            self.out.extend(max(0, moved_to - begin))
+            memmove(self.out.data + moved_to, self.out.data + begin, nbytes)
+            self.out.length = moved_to + nbytes
+        write_varint(self.out.data + length_at, nbytes)
         return 0
 
     cdef int put_number(self, uint8_t number, uint64_t value) except -1:
@@ -104,16 +107,16 @@ cdef class ResponseWriter:
             read_result(results, &previous)
         read_result(results, &result)
         if method == Method.TXN_OP:
-            self.begin_field(1)
+            self.begin_field(1, 0)
             return self.put_txn(entry, Key(result.payload, result.payload_len))
         if not options & IS_RANGE:
             count = result.status == Status.OK
         else:
             count = load_u32(result.payload + 12) if method == Method.RANGE_OP else load_u64(result.payload)
         if is_nested:
-            header = self.begin_field(1)
+            header = self.begin_field(1, 0)
             self.put_number(3, result.revision)
-            self.end_field(header)
+            self.end_field(header, 0)
         if method == Method.RANGE_OP:
             if not options & WANTS_COUNT_ONLY:
                 self.put_items(2, entry, &result)
@@ -129,15 +132,18 @@ cdef class ResponseWriter:
         cdef bint succeeded = payload.at[0]
         cdef const uint8_t* end = entry + PLAN_HEADER_BYTES + load_u32(entry + (6 if succeeded else 2))
         cdef Cursor results
-        cdef Py_ssize_t outer, inner
+        cdef Py_ssize_t outer, inner, expected
         cursor_init(&results, payload.at + OUTCOME_BYTES, payload.nbytes - OUTCOME_BYTES)
         self.put_number(2, succeeded)
         entry += PLAN_HEADER_BYTES + (0 if succeeded else load_u32(entry + 6))
         while entry < end:
-            outer = self.begin_field(3)
-            inner = self.begin_field(entry[0])
+            expected = 0
+            if entry[0] == Method.TXN_OP and cursor_left(&results) >= RESULT_BYTES:     # or each level would move it
+                expected = load_u32(results.at + 4)
+            outer = self.begin_field(3, expected)
+            inner = self.begin_field(entry[0], expected)
             self.put_operation(entry, &results, True)
-            self.end_field(inner)
-            self.end_field(outer)
+            self.end_field(inner, expected)
+            self.end_field(outer, expected)
             entry += PLAN_HEADER_BYTES + load_u32(entry + 2)
         return 0

@@ -9,7 +9,7 @@ from fastkv._core.operations cimport Command, Operation
 
 cpdef enum:
     LARGE_TXN_MIN_VERSION = 11      # a transaction beyond the limits that codes.pxd has for them
-    MAX_LEVELS = 48                 # of nested transactions; Protocol Buffers decodes 100 levels of messages
+    MAX_LEVELS = 129                # of nested transactions, as in etcd by default; see docs/adr/0117
     STEPS_PER_RANGE = 16            # checking a deleted range takes as long as checking this many keys
 
 

@@ -14,7 +14,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import state_bytes
 from fastkv.api.etcd.http2_request import GatewayRequest
 from fastkv.api.etcd.json_codec import encode_message, read_messages
-from fastkv.api.etcd.schema import Method
+from fastkv.api.etcd.schema import Method, deep_messages
 from fastkv.api.etcd.websocket import WebSocket
 from fastkv.api.http.responses import JSON, json_body
 from fastkv.api.memory_costs import REQUEST_BYTES
@@ -219,7 +219,8 @@ class JsonCall(Call):
     def _convert(self, limit_bytes: float) -> bool:
         """Append more of the first message to `_text`. Return whether the message is complete."""
         if self._pieces is None:
-            self._pieces = encode_message(self._method.response.FromString(self._messages[0]))
+            with deep_messages():
+                self._pieces = encode_message(self._method.response.FromString(self._messages[0]))
             self._parsed_bytes, self._messages[0] = len(self._messages[0]), b""
         text = self._text
         for piece in self._pieces:

@@ -17,12 +17,14 @@ from typing import Any
 import orjson
 from google.protobuf.descriptor import FieldDescriptor as Field
 
+from fastkv._core.log.txn_codec import MAX_LEVELS
+
 ITEM_BYTES = 128
 """The memory of a decoded object or of an item of an array, besides its strings."""
 WINDOW_CHARS = 2048
 """An object or array of up to this size is parsed in one step."""
-MAX_DEPTH = 98
-"""Below the depth to which the `protobuf` package decodes."""
+MAX_DEPTH = 2 * (MAX_LEVELS + 1)
+"""Of messages. A Txn that has one level too many gets the same error as over gRPC."""
 PIECE_BYTES = 3 << 16
 """Of a long value. As a multiple of three, it needs no padding in Base64."""
 

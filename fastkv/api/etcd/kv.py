@@ -13,7 +13,7 @@ from fastkv.api.etcd import errors, txn_ranges
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.ranges import serve_range
-from fastkv.api.etcd.schema import pb
+from fastkv.api.etcd.schema import deep_messages, pb
 from fastkv.service.results import Failure, WriteResult
 
 PROBLEMS = {
@@ -43,10 +43,15 @@ def handlers(context: Context) -> dict[str, Handler]:
 
     other_ranges = PythonHandler("KV/Range", partial(serve_range, context))
     other_txns = PythonHandler("KV/Txn", partial(txn_ranges.serve_txn, context, txn_ranges.HeldResults()))
+
+    def other_txn(call: Call, message: bytes) -> None:
+        with deep_messages():       # the compiled handler has checked its depth
+            other_txns.on_message(call, message)
+
     return {
         "KV/Range": RangeHandler(PROBLEMS, other_ranges.on_message),
         "KV/Put": CommandHandler(Method.PUT_OP, PROBLEMS),
         "KV/DeleteRange": CommandHandler(Method.DELETE_OP, PROBLEMS),
-        "KV/Txn": CommandHandler(Method.TXN_OP, PROBLEMS, other_txns.on_message),
+        "KV/Txn": CommandHandler(Method.TXN_OP, PROBLEMS, other_txn),
         "KV/Compact": PythonHandler("KV/Compact", compact),
     }

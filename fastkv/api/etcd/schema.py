@@ -6,10 +6,13 @@ numbered consecutively from 1 unless one ends with `=number`. `*` marks a repeat
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
+from google._upb._message import SetAllowOversizeProtos
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 PACKAGE = "etcd"
@@ -231,6 +234,19 @@ def _parse_method(line: str) -> tuple[str, Method]:
     classes = getattr(pb, request.lstrip("*")), getattr(pb, response.lstrip("*"))
     method = Method(f"/{path}", *classes, request.startswith("*"), response.startswith("*"), route.strip("-"))
     return path.rpartition(".")[2], method
+
+
+@contextmanager
+def deep_messages() -> Iterator[None]:
+    """Let the `protobuf` package decode and copy more than 100 levels of messages, of which a Txn takes two.
+
+    Use it only for messages whose depth is known to be limited. It applies to the whole process, so do not await.
+    """
+    SetAllowOversizeProtos(True)
+    try:
+        yield
+    finally:
+        SetAllowOversizeProtos(False)
 
 
 pb = _build_classes()

@@ -20,7 +20,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.ranges import check_range, select, serve_range
-from fastkv.api.etcd.schema import pb
+from fastkv.api.etcd.schema import deep_messages, pb
 from fastkv.service.slices import pause
 
 log = logging.getLogger(__name__)
@@ -28,8 +28,8 @@ log = logging.getLogger(__name__)
 SMALL_RESULT_BYTES = 4096
 """Results up to this size are exempt from the limits on memory."""
 
-Path = tuple[int, ...]
-"""The position of a branch or an operation: at each level, whether it is in the success branch, then its index."""
+Path = tuple[Any, ...]
+"""The position of a branch, (its Txn's path, whether it is the success branch), or of an operation, (branch, index)."""
 
 
 class _FailedError(Exception):
@@ -67,8 +67,10 @@ class _Transaction:
         try:
             _, has_writes = await self._simplify(request, ())
             if self._removed:  # check them for duplicate keys and permissions first, in a branch that is never taken
-                await self._execute(pb.TxnRequest(failure=request.success))
-                await self._execute(pb.TxnRequest(failure=request.failure))
+                for operations in (request.success, request.failure):
+                    with deep_messages():
+                        untaken = pb.TxnRequest(failure=operations)
+                    await self._execute(untaken)
             for operations in self._removed:
                 del operations[:]
             if has_writes:
@@ -89,7 +91,9 @@ class _Transaction:
             self._held.nbytes -= self._held_bytes
 
     async def _execute(self, plain: Any) -> Any:
-        return pb.TxnResponse.FromString(await self._ask(lambda inner: inner.receive(plain.SerializeToString())))
+        response = await self._ask(lambda inner: inner.receive(plain.SerializeToString()))
+        with deep_messages():
+            return pb.TxnResponse.FromString(response)
 
     async def _ask(self, start: Callable[[Call], None]) -> bytes:
         """Return the response to a call that `start` begins."""
@@ -118,8 +122,8 @@ class _Transaction:
         Only a branch that is taken may fail, and then nothing may be written. So such a branch is emptied before
         execution, and `_complete` reports the error. That includes enclosing branches that have writes of their own.
         """
-        success_error, success_writes = await self._simplify_branch(txn.success, (*parent, True))
-        failure_error, failure_writes = await self._simplify_branch(txn.failure, (*parent, False))
+        success_error, success_writes = await self._simplify_branch(txn.success, (parent, True))
+        failure_error, failure_writes = await self._simplify_branch(txn.failure, (parent, False))
         return success_error or failure_error, success_writes or failure_writes
 
     async def _simplify_branch(self, operations: Any, branch: Path) -> tuple[Error | None, bool]:
@@ -131,9 +135,9 @@ class _Transaction:
             is_nested = operation.HasField("request_txn")
             writes = not operation.HasField("request_range")
             if is_nested:
-                error, writes = await self._simplify(operation.request_txn, (*branch, index))
+                error, writes = await self._simplify(operation.request_txn, (branch, index))
             elif not writes:
-                error = await self._simplify_range(operation.request_range, (*branch, index))
+                error = await self._simplify_range(operation.request_range, (branch, index))
             writers += writes
             if error is not None:
                 failed.append((error, is_nested, writes))
@@ -177,12 +181,12 @@ class _Transaction:
         return None
 
     async def _complete(self, txn: Any, parent: Path) -> None:
-        branch = (*parent, txn.succeeded)
+        branch = (parent, txn.succeeded)
         if branch in self._errors:
             raise _FailedError(*self._errors[branch])
         for index, operation in enumerate(txn.responses):
             await pause()
-            path = (*branch, index)
+            path = (branch, index)
             if operation.HasField("response_txn"):
                 await self._complete(operation.response_txn, path)
             elif path in self._past:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+import orjson
+
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.records import record_json
 from fastkv.api.http.request import ServerContext
@@ -15,6 +17,8 @@ from fastkv.wire.transaction_json import Document, DocumentError, Operation, par
 
 SEARCHED_PAIRS = 16
 """For each write. Many writes of one key in opposite branches would otherwise take quadratic time."""
+ENCODED_LEVELS = 100
+"""Of transactions, at a time. Each takes two levels of JSON, and orjson encodes 255."""
 
 Path = tuple[tuple[int, str], ...]
 """The enclosing transactions of a step, outermost first: the `id` of each, and the branch that contains the step."""
@@ -42,12 +46,15 @@ def parse_body(document: object, value_limit_bytes: int, max_steps: int | None =
         raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
 
 
-def results(document: Document, outcome: TxnResult, server: ServerContext) -> Incremental[dict[str, Any]]:
+def results(
+    document: Document, outcome: TxnResult, server: ServerContext, level: int = 1
+) -> Incremental[dict[str, Any]]:
     """Return the response to a transaction, yielding after each step and each scanned key."""
-    each = []
+    each: list[object] = []
     for operation, result in zip(document.then if outcome.succeeded else document.otherwise, outcome, strict=True):
         if isinstance(result, TxnResult):
-            each.append((yield from results(operation.fields["within"], result, server)))
+            nested = yield from results(operation.fields["within"], result, server, level + 1)
+            each.append(nested if level % ENCODED_LEVELS else orjson.Fragment(orjson.dumps(nested)))
         elif isinstance(result, Page):
             items = []
             for key, record in result:

@@ -8,6 +8,7 @@ import sys
 import click
 
 from fastkv.cli.client_factory import connect
+from fastkv.cli.json_codec import standard_dumps
 from fastkv.cli.options import data_options
 from fastkv.cli.output import Exit, exit_on_error, print_json
 from fastkv.cli.raw_args import read_all
@@ -59,7 +60,7 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
             kv.commit(builder.transaction)
     done = builder.transaction
     if as_json:
-        print_json(builder.as_json(done.revision))
+        print_json(builder.as_json(done.revision), standard_dumps)      # it may be too deep for orjson
     else:
         for line in builder.as_lines():
             click.echo(line)

@@ -52,7 +52,7 @@ def test_the_codec_agrees_with_the_protobuf_package():
         (b'{"compare": [{"version": "9223372036854775808"}]}', "invalid version"),
         (b'{"compare": [{"version": true}]}', "invalid version"),
         (b'{"compare": [{"target": "NO"}]}', "invalid target"),
-        (b'{"success": [{"request_txn":' * 50 + b"{}" + b"}]}" * 50, "nested too deeply"),
+        (b'{"success": [{"request_txn":' * 140 + b"{}" + b"}]}" * 140, "nested too deeply"),
         (b"[" * 100_000, "nested too deeply|must be a JSON object"),
         (b'{"compare": [' + b"{}," * 1001 + b"{}]}", "split the request"),
         (b'{"unknown": ' + b"[" * 100_000, "nested too deeply"),

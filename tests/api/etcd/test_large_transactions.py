@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
+from contextlib import nullcontext
 
 import grpc
 import pytest
 from google.protobuf import json_format
 
+from fastkv import PermissionDenied, Transaction
 from fastkv._core.log.txn_codec import MAX_LEVELS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.json_codec import encode_message
-from fastkv.api.etcd.schema import pb
-from tests.api.etcd.client import error_of, etcd_client
+from fastkv.api.etcd.schema import deep_messages, pb
+from tests.api.etcd.client import EtcdClient, error_of, etcd_client
 from tests.api.etcd.gateway import fetch
+from tests.framework.clients import binary_client, login_of
 from tests.framework.cluster import running_cluster
+from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -23,13 +27,15 @@ PATIENT = {"raft": {"election_timeout_ms": 5000}, "limits": {"request_timeout_ms
 
 
 def over_grpc(url, client, request):
-    return client.stub("KV/Txn")(request, timeout=300)
+    response = client.channel.unary_unary("/etcdserverpb.KV/Txn")(request.SerializeToString(), timeout=300)
+    with deep_messages():
+        return pb.TxnResponse.FromString(response)
 
 
 def over_json(url, client, request):
     status, body = fetch(url, "/v3/kv/txn", b"".join(encode_message(request)))
     assert status == 200, body
-    return json_format.Parse(body, pb.TxnResponse(), max_recursion_depth=200)
+    return json_format.Parse(body, pb.TxnResponse(), max_recursion_depth=4 * MAX_LEVELS)
 
 
 def count(client, prefix):
@@ -95,20 +101,65 @@ def test_a_txn_reads_many_keys_at_a_past_revision(follower):
     assert [each.response_range.kvs[0].value for each in response.responses] == keys
 
 
+def nested(levels, *operations):
+    outermost = request = pb.TxnRequest()
+    for _ in range(levels - 1):
+        request = request.success.add().request_txn
+    request.SetInParent()
+    for operation in operations:
+        request.success.add(**operation)
+    return outermost
+
+
+def innermost(response):
+    for _ in range(MAX_LEVELS - 1):
+        response = response.responses[0].response_txn
+    return response
+
+
 @pytest.mark.sample
 @pytest.mark.parametrize("send", [over_grpc, over_json])
 @pytest.mark.parametrize("sort_target", ["KEY", "MOD"])
 def test_the_deepest_txn_returns_its_results(cluster, etcd, send, sort_target):
     url = cluster.nodes[0].etcd_url
-    read = {"key": b"deep", "sort_target": sort_target}
-    request = pb.TxnRequest(success=[{"request_put": {"key": b"deep", "value": b"v"}}, {"request_range": read}])
-    for _ in range(MAX_LEVELS - 1):
-        request = pb.TxnRequest(success=[{"request_txn": request}])
-    response = send(url, etcd, request)
-    for _ in range(MAX_LEVELS - 1):
-        response = response.responses[0].response_txn
-    assert response.responses[1].response_range.kvs[0].value == b"v"
-    assert f"{MAX_LEVELS} levels" in error_of(etcd, "KV/Txn", success=[{"request_txn": request}])[1]
+    read = {"request_range": {"key": b"deep", "sort_target": sort_target}}
+    for value in (b"v", bytes(14_000), bytes(100_000)):        # the lengths of the levels take one to three bytes
+        response = send(url, etcd, nested(MAX_LEVELS, {"request_put": {"key": b"deep", "value": value}}, read))
+        assert innermost(response).responses[1].response_range.kvs[0].value == value
+    with pytest.raises((grpc.RpcError, AssertionError), match=f"{MAX_LEVELS} levels"):
+        send(url, etcd, nested(MAX_LEVELS + 1, read))
+
+
+def test_the_deepest_txn_fails_on_a_future_revision(etcd):
+    request = nested(MAX_LEVELS, {"request_range": {"key": b"deep", "revision": 1 << 40}})
+    with pytest.raises(grpc.RpcError, match=errors.FUTURE_REVISION.text):
+        over_grpc(None, etcd, request)
+
+
+@pytest.mark.needs("etcd")
+def test_a_real_etcd_nests_as_deeply(real_etcd_url):
+    with EtcdClient(real_etcd_url) as client:
+        assert innermost(over_grpc(None, client, nested(MAX_LEVELS))).succeeded
+        with pytest.raises(grpc.RpcError, match=errors.TOO_MANY_OPERATIONS.text):
+            over_grpc(None, client, nested(MAX_LEVELS + 1))
+
+
+def test_a_restricted_user_sends_the_deepest_transaction_with_a_lease_to_a_follower(tmp_path):
+    with running_secure_cluster(tmp_path, 3) as nodes:
+        add_user(nodes, "web", read=["web:*"], write=["web:*"])
+        node = nodes.followers()[0]
+        with binary_client(node, login_of(node, "web")) as kv:
+            lease = kv.grant(600)
+            for key in ("web:deep", "secret"):
+                outer = Transaction()
+                outer.put(key, "v", lease=lease)
+                for _ in range(MAX_LEVELS - 1):
+                    inner, outer = outer, Transaction()
+                    outer.transaction(inner)
+                with pytest.raises(PermissionDenied) if key == "secret" else nullcontext():
+                    kv.commit(outer)
+            assert kv.leases(lease).keys == [b"web:deep"]
+        nodes.wait_until_equal()
 
 
 def test_the_smallest_node_takes_100000_puts_and_refuses_what_exceeds_its_memory(tmp_path):

@@ -14,6 +14,7 @@ from fastkv.cli.output import escape_bytes
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client import connect
+from fastkv.wire.transaction_json import MAX_LEVELS
 from tests.cli.in_process import run
 
 LINES = r"""
@@ -226,3 +227,14 @@ def test_a_transaction_is_atomic_and_reports_its_results(one_node: str) -> None:
         assert (status, answer["results"][0]["succeeded"]) == (1, False)
         assert answer["results"][0]["results"][0]["value"] == "2"
         assert asked(one_node, json.dumps({"then": [{"txn": inner}]}))[1][0] == "txn:a\t2"
+
+
+@pytest.mark.e2e
+def test_the_deepest_transaction_prints_its_results(one_node: str) -> None:
+    document: dict[str, Any] = {"then": [{"incr": "deepest"}]}
+    for _ in range(MAX_LEVELS - 1):
+        document = {"then": [{"txn": document}]}
+    status, answer = asked(one_node, json.dumps(document), "--json")
+    for _ in range(MAX_LEVELS):
+        (answer,) = answer["results"]
+    assert (status, answer["number"]) == (0, 1)
