@@ -241,7 +241,7 @@ def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[N
     parts = []
     for packed in leases.pack_leases():
         parts.append(LISTED_LEASE.iter_unpack(packed))
-        if len(packed) > CHUNK_ITEMS * LISTED_LEASE.size:
+        if len(parts) > 1 or len(packed) > CHUNK_ITEMS * LISTED_LEASE.size:
             yield
     distinct = (next(same) for _, same in groupby(merge(*parts), itemgetter(0)))
     listed = (Lease(one, ttl, max(0, deadline - now_ms), keys) for one, ttl, deadline, keys in distinct)

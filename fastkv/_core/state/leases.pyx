@@ -32,8 +32,7 @@ cdef extern from *:
 
 cdef enum:
     FIRST_BUCKETS = 64
-    LISTED_BUCKETS = 1 << 20        # the list of leases copies this many at once
-    SORTED_LEASES = 1 << 15         # and sorts this many
+    LISTED_BUCKETS = 1 << 15        # in one part of the list of leases
     PREFETCHED_BUCKETS = 16
     VISIT_WORK = 64                 # a visit in the heap takes about as long as copying this many bytes
 
@@ -484,16 +483,12 @@ cdef class Leases:
     def pack_leases(self):
         """Yield the same in parts of sorted `LISTED_LEASE`s. Creating and sorting a million tuples takes seconds.
 
-        Up to a million leases are copied at once. If leases are granted between two copies, another may be in both.
+        If leases are granted between two parts, another may be in both. Only those that come or go may be missing.
         """
         cdef size_t first = 0, stop
-        cdef WriteBuffer copied = WriteBuffer()
-        cdef Py_ssize_t at
         while first < self.lease_buckets:
             stop = min(first + LISTED_BUCKETS, self.lease_buckets)
-            copy_buckets(self, first, stop, copied)
-            for at in range(0, copied.length, SORTED_LEASES * sizeof(ListedLease)):
-                yield sorted_part(copied, at)
+            yield pack_buckets(self, first, stop)
             first = stop
 
     def describe_lease(self, uint64_t lease_id):
@@ -590,11 +585,11 @@ cdef int reserve_buckets(Leases leases, size_t count) except -1:
     return 0
 
 
-cdef int copy_buckets(Leases leases, size_t first, size_t stop, WriteBuffer out) except -1:
+cdef bytes pack_buckets(Leases leases, size_t first, size_t stop):
+    cdef WriteBuffer out = WriteBuffer()
     cdef ListedLease listed
     cdef Lease* lease
     cdef size_t bucket
-    out.length = 0
     for bucket in range(first, stop):
         prefetch(leases.leases[min(bucket + PREFETCHED_BUCKETS, stop - 1)])
         lease = leases.leases[bucket]
@@ -602,13 +597,9 @@ cdef int copy_buckets(Leases leases, size_t first, size_t stop, WriteBuffer out)
             listed = ListedLease(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count)
             out.put(<const uint8_t*>&listed, sizeof(listed))
             lease = lease.chained
-    return 0
-
-
-cdef bytes sorted_part(WriteBuffer copied, Py_ssize_t at):
-    cdef size_t count = min(<size_t>(copied.length - at) // sizeof(ListedLease), <size_t>SORTED_LEASES)
-    qsort(copied.data + at, count, sizeof(ListedLease), compare_ids)
-    return PyBytes_FromStringAndSize(<const char*>copied.data + at, count * sizeof(ListedLease))
+    if out.length:
+        qsort(out.data, out.length // sizeof(ListedLease), sizeof(ListedLease), compare_ids)
+    return out.take()
 
 
 cdef inline void mark_changed(Leases leases, Lease* lease) noexcept nogil:

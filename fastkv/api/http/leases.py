@@ -74,6 +74,8 @@ def _leases_done(request: Request, found: Leases | Failure) -> None:
         request.fail(read_error(found))
     elif found.count <= CHUNK_ITEMS:
         request.respond_json(200, {"leases": [_lease_json(info) for info in found.at(range(found.count))]})
+    elif request.method == b"HEAD":
+        request.respond(200, b"")
     else:
         _LongList(request, found).send_chunk()
 

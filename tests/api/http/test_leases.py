@@ -35,6 +35,7 @@ def test_long_lists_are_sent_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyP
     granted = [api.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
     at_once = api.request("GET", "/lease").json
     monkeypatch.setattr(leases, "CHUNK_ITEMS", 2)
+    assert api.request("HEAD", "/lease").status == 200
     answer = api.request("GET", "/lease")
     assert (answer.headers["transfer-encoding"], answer.json) == ("chunked", at_once)
     assert {one["lease"] for one in at_once["leases"]} >= set(granted)

@@ -41,13 +41,13 @@ def test_a_list_in_parts_misses_no_lease_while_the_table_grows() -> None:
 
     table, batch = Table({}.get), batch_of([GRANT] * 1000)
     table.set_limits(RequestLimits())
-    grant(1100)
+    grant(110)
     parts = table.leases.pack_leases()
     first = next(parts)
     grant(100)
     listed = {lease_id for part in (first, *parts) for lease_id, *_ in LISTED_LEASE.iter_unpack(part)}
     assert len(first) < 50_000 * LISTED_LEASE.size
-    assert listed.issuperset(range(1, 1_100_001))
+    assert listed.issuperset(range(1, 110_001))
 
 
 @pytest.mark.parametrize(("version", "left"), [(MANY_LEASES_MIN_VERSION - 1, 0), (MANY_LEASES_MIN_VERSION, 5)])
