@@ -158,8 +158,12 @@ def has_rlimit() -> bool:
 
 def fit_map(map_bytes: int) -> int:
     """Return this size for the store's map, or a share of `ulimit -v` if it does not fit."""
-    limit_bytes = _rlimit("RLIMIT_AS")
-    return map_bytes if map_bytes < limit_bytes else limit_bytes // ADDRESS_SPACE_SHARE // MIB * MIB
+    return map_bytes if map_bytes < _rlimit("RLIMIT_AS") else map_share_bytes()
+
+
+def map_share_bytes() -> int:
+    """Return the share of `ulimit -v` that is meant for the store's map."""
+    return _rlimit("RLIMIT_AS") // ADDRESS_SPACE_SHARE // MIB * MIB
 
 
 def _rlimit(name: str) -> int:

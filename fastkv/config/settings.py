@@ -402,7 +402,7 @@ class StorageSettings:
     )
     lmdb_map_bytes: int = integer(
         64 * GIB, "bytes", 16 * MIB, 16_384 * GIB,
-        "The store's initial address space, which uses neither memory nor disk.",
+        "The store's minimum address space, which uses neither memory nor disk.",
     )
     verify_bytes: int = integer(
         256 * MIB, "bytes", 0, 16_384 * GIB,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -12,7 +12,6 @@ from fastkv._core.state.state_hash import hash_of
 from fastkv.config import NodeConfig
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.backup_format import Progress
-from fastkv.storage.lmdb.prepare import can_map
 from fastkv.storage.lmdb.store import LmdbStore
 
 COMMIT_BYTES = 16 << 20
@@ -26,14 +25,12 @@ def open_store(
     path: Path, config: NodeConfig, post_to_loop: Callable[..., object] = lambda callback, *arguments: None
 ) -> LmdbStore:
     """Open or create the store. Its map is as large as the file system if possible, so that it never has to grow."""
-    map_bytes, disk_bytes = config.storage.lmdb_map_bytes, shutil.disk_usage(path).total
-    while map_bytes < disk_bytes and can_map(4 * map_bytes):       # leave address space for everything else
-        map_bytes *= 2
     return LmdbStore(
         path,
         cluster=config.cluster.name,
         node_id=config.node_id,
-        map_bytes=map_bytes,
+        map_bytes=config.storage.lmdb_map_bytes,
+        early_map_bytes=sys.maxsize,
         post_to_loop=post_to_loop,
         verify_bytes=0,
     )

@@ -20,7 +20,7 @@ from typing import Any
 from fastkv._core.clock import boot_time_ns
 from fastkv._core.limits import RequestLimits
 from fastkv.config import OFF, NodeConfig
-from fastkv.config.memory_budget import MemoryBudget
+from fastkv.config.memory_budget import MemoryBudget, map_share_bytes
 from fastkv.kv.checkpointer import IN_FLIGHT_MARGIN_BYTES, CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
@@ -109,6 +109,7 @@ class NodeBuilder:
             cluster=config.cluster.name,
             node_id=config.node_id,
             map_bytes=storage.lmdb_map_bytes,
+            early_map_bytes=map_share_bytes(),
             post_to_loop=post_to_loop,
             max_views=limits.snapshots + config.backup.max_concurrent,      # each has a read transaction
             verify_bytes=storage.verify_bytes,

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -142,6 +142,29 @@ def test_a_download_survives_stalls(tmp_path: Path, tool: str) -> None:
         eventually(lambda: "sent a backup" in node.log_text(), what="the end of the transfer")
         logs = "".join(each.log_text() for each in cluster)
         assert (logs.count("sent a backup"), logs.count("aborted")) == (1, 0)
+
+
+def test_readers_survive_a_store_that_outgrows_its_configured_map(tmp_path: Path) -> None:
+    storage = {"lmdb_map_bytes": 16 * MIB, "memtable_bytes": MIB}
+    with running_cluster(tmp_path, 1, settings=merge_settings(SHORT_LOGS, {"storage": storage})) as cluster:
+        node = cluster.leader()
+        commands = [["snapshot", "save", "-"], ["export", "--format", "rdb", "-"], ["export"]]
+        with client_of(node) as kv, ExitStack() as stack:
+            for number in range(40):        # more than the sockets hold
+                kv.put(f"incompressible/{number}", os.urandom(MIB))
+            readers = []
+            for command in commands:
+                arguments = [*FASTKV, *command, "--endpoints", node.endpoint]
+                reader = subprocess.Popen(arguments, stdout=subprocess.PIPE, bufsize=0)
+                readers.append(stack.enter_context(reader))
+                stack.callback(reader.kill)
+                assert reader.stdout.read(1)        # and no more, so the pipe stalls it
+            fill(kv.put, 40 * MIB)
+            eventually(lambda: (node.data_path / "store" / "data.mdb").stat().st_size > 70 * MIB, what="the growth")
+            assert "sent a backup" not in node.log_text(), "the writes came too late"
+            sizes = [len(reader.communicate(timeout=120)[0]) for reader in readers]
+        assert [reader.returncode for reader in readers] == [0, 0, 0]
+        assert min(sizes) > 40 * MIB
 
 
 # -- other transfers ---------------------------------------------------------------------------------------------------

@@ -28,6 +28,7 @@ class OpenStore:
         cluster: str = "c",
         node_id: str = "node-1",
         map_bytes: int = MAP_BYTES,
+        early_map_bytes: int = 0,
         max_views: int = 64,
         copy: CheckpointMirror | None = None,
     ) -> None:
@@ -38,6 +39,7 @@ class OpenStore:
             cluster=cluster,
             node_id=node_id,
             map_bytes=map_bytes,
+            early_map_bytes=early_map_bytes,
             post_to_loop=lambda callback, *arguments: self.posted.put((callback, arguments)),
             max_views=max_views,
             on_checkpoint=self.checkpoint_seconds.append,

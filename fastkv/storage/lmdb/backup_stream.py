@@ -4,10 +4,10 @@ A thread opens one read transaction and verifies the store at that transaction, 
 LMDB then writes the copy to the socket; no byte passes through the interpreter. The checksum is not known in advance,
 so the state hash identifies the copy, and the receiver verifies it.
 
-A temporary file would be easier on the store, because an open transaction pins its pages and keeps the map from
-growing. But a backup must have little effect on a running node's writes, and writing, syncing, reading and verifying a
-second copy on the same disk costs more than everything else. So the client has to keep up: `StreamRegistry.abort_all`
-aborts all streams if the store needs the space.
+A temporary file would be easier on the store, because an open transaction pins its pages. But a backup must
+have little effect on a running node's writes, and writing, syncing, reading and verifying a second copy on the same
+disk costs more than everything else. So the client has to keep up: `StreamRegistry.abort_all` aborts all streams if the
+store runs out of disk or address space.
 
 With an `Encoder`, the thread sends the same transaction in another format instead.
 """

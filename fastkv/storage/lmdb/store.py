@@ -130,6 +130,9 @@ class LmdbStore:
     `loop.call_soon_threadsafe`. `on_checkpoint` is called on the loop with each checkpoint's duration in seconds.
     `throttle` keeps checkpoints from delaying the log. `mirror` receives each checkpoint before LMDB does.
 
+    Growing a full map ends all scans, backups and snapshots. So the map grows early from `map_bytes`, until it covers
+    the file system or reaches `early_map_bytes`.
+
     The file is verified before LMDB opens it: every tree page, and all content if the file is no larger than
     `verify_bytes` (see `lmdb.verify`). The constructor raises DamagedStore if the file is corrupt, WrongDirectory if it
     belongs to another node or cluster, and StorageError if it is unreadable or has an unknown format.
@@ -143,6 +146,7 @@ class LmdbStore:
         node_id: str,
         map_bytes: int,
         post_to_loop: Callable[..., object],
+        early_map_bytes: int = 0,
         max_views: int = 64,
         verify_bytes: int = 1 << 40,
         on_checkpoint: Callable[[float], None] = lambda seconds: None,
@@ -179,6 +183,10 @@ class LmdbStore:
         self._views = 0
         self._closed = False
         self._wanted_map_bytes = map_bytes
+        self._early_map_bytes = early_map_bytes
+        self._disk_bytes = shutil.disk_usage(path).total
+        """The size of the file system at the last checkpoint. It can be enlarged while the node runs."""
+        self._cover_disk()
         self._snapshot: tuple[Path, SnapshotInfo] | None = None
         self._snapshot_waiters: list[SnapshotDone] = []
         self._streams = StreamRegistry(post_to_loop)
@@ -311,6 +319,8 @@ class LmdbStore:
 
     def checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
         """Write `changes` and `meta` in one durable transaction, on the checkpoint thread; see `kv.store.Store`."""
+        if self._disk_bytes > self._covered_bytes and not self._is_read:
+            self._cover_disk()
         if self._wanted_map_bytes > self._environment.info()["map_size"]:
             try:
                 self._grow()
@@ -319,6 +329,14 @@ class LmdbStore:
                 return
         self._checkpoints_running += 1
         self._jobs.put(partial(self._run_checkpoint, changes, meta, done))
+
+    def _cover_disk(self) -> None:
+        """Ask for a map that the file cannot outgrow, but leave address space for a copy and everything else."""
+        self._covered_bytes = self._disk_bytes
+        wanted = self._wanted_map_bytes
+        while wanted < self._covered_bytes and 2 * wanted <= self._early_map_bytes and can_map(4 * wanted):
+            wanted *= 2
+        self._wanted_map_bytes = wanted
 
     def _grow(self) -> None:
         """Grow the map. Raises StoreFull if that is not possible now; the old map then remains usable."""
@@ -346,6 +364,7 @@ class LmdbStore:
     def _run_checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
         error: BaseException | None = None
         began, free_bytes = time.monotonic(), self._free_bytes()
+        self._disk_bytes = shutil.disk_usage(self._path).total
         with self.write_lock:
             try:
                 if self._mirror is not None:
@@ -502,8 +521,7 @@ class LmdbStore:
         After an exception, the store is unusable.
         """
         copy = self._copy
-        is_read = self._views or self.is_streaming() or self._is_pinned
-        if copy is None or copy.failure or not copy.is_verified or is_read or self._checkpoints_running:
+        if copy is None or copy.failure or not copy.is_verified or self._is_read or self._checkpoints_running:
             return False
         self._replace_file(copy.replace_store)
         return True
@@ -593,8 +611,9 @@ class LmdbStore:
         return self._streams.reading or bool(self._snapshot_waiters)
 
     @property
-    def _is_pinned(self) -> bool:
-        return any(each.is_open for each in self._pinned)
+    def _is_read(self) -> bool:
+        """Whether a scan, a backup or a snapshot depends on the current map."""
+        return bool(self._views) or self.is_streaming() or any(each.is_open for each in self._pinned)
 
     def _unpin(self) -> None:
         """End the snapshots that are read from the store's own file."""

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import random
+import shutil
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import lmdb
 import pytest
@@ -70,6 +72,28 @@ def test_a_stream_is_of_one_checkpoint_and_does_not_stop_the_next(tmp_path: Path
         assert wait_for_end(opened, client) is None
         snapshot.close()
         client.socket.close()
+
+
+@pytest.mark.parametrize("first_disk_bytes", [1 << 30, 6 << 20])
+def test_the_map_covers_the_disk_before_a_reader_needs_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_disk_bytes: int
+) -> None:
+    disk = SimpleNamespace(total=first_disk_bytes)
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: disk)
+    with OpenStore(tmp_path / "store", map_bytes=6 << 20, early_map_bytes=1 << 40) as opened:
+        view = opened.store.view()
+        disk.total = 1 << 30
+        for index in 1, 2:      # an enlarged disk neither waits for a reader nor ends it
+            opened.write({}, index)
+        view.close()
+        opened.write(LARGE, 3)
+        monkeypatch.setattr(opened.store, "_copy_snapshot", lambda: None)       # as on a disk without room for one
+        snapshot, view, stream = snapshot_of(opened), opened.store.view(), begin(opened)
+        content = whole(snapshot)
+        opened.write({b"more %06d" % number: bytes(1000) for number in range(4000)}, 4)
+        assert len(take_all(opened, stream)) == stream.info.nbytes
+        assert (dict(view.range(b"", b"", False)), whole(snapshot)) == (LARGE, content)
+        view.close()
 
 
 def test_the_store_aborts_a_stream_if_its_map_has_to_grow(tmp_path: Path) -> None:
