@@ -474,6 +474,12 @@ class Node:
         self._fetch.peer_lost(node_id)
         self._wake()
 
+    def peer_down(self, node_id: str) -> None:
+        """Handle a connection that a peer's address has refused or closed, so that its process has probably ended."""
+        if self._fetch.active and self.transport.reached:       # otherwise the fault may be on this side
+            self._fetch.peer_down(node_id)
+            self._wake()
+
     def peer_linked(self, node_id: str, disk: int) -> bool:
         """Handle a new link and schedule a status. Return False if the peer is not that member: drop the link."""
         if not self._members.linked(node_id, disk):

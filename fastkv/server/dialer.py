@@ -52,8 +52,8 @@ class Dialer:
         """Return a link to the first address that accepts a HELLO. Attempts start in list order.
 
         `factory(address)` creates the link. If connections succeed but no HELLO is accepted, return the last rejected
-        link, which is closed and holds the reason. Raise TlsError if a TLS handshake failed, and OSError if no
-        address is reachable.
+        link, which is closed and holds the reason. Raise TlsError if a TLS handshake failed, ConnectionError if
+        every address has refused or reset the connection, and otherwise OSError.
         """
         handshakes: _Handshakes[L] = _Handshakes(factory, self._encryption)
 
@@ -66,7 +66,8 @@ class Dialer:
             return await race([partial(try_address, address) for address in addresses], _drop)
         except AllFailed as failed:
             if handshakes.refused is None:
-                raise handshakes.tls_error or OSError(str(failed)) from None
+                kind = ConnectionError if addresses and _is_refusal(failed) else OSError
+                raise handshakes.tls_error or kind(str(failed)) from None
             return handshakes.refused
 
 
@@ -141,6 +142,10 @@ async def _connect_socket(numeric: str, port: int) -> socket.socket:
         connecting.close()
         raise
     return connecting
+
+
+def _is_refusal(error: Exception) -> bool:
+    return all(map(_is_refusal, error.errors)) if isinstance(error, AllFailed) else isinstance(error, ConnectionError)
 
 
 def _drop(link: Link) -> None:

@@ -289,8 +289,9 @@ class PeerLinks:
     """The node's TCP transport. Maintains a link to each peer and reports when links go up or down.
 
     `on_linked(peer, disk)` returns whether the responding node is the expected peer. `on_refused(peer, status, text)`
-    reports why a peer rejected this node. A peer that does not support `cluster_version()` gets no link. With
-    `busy_interval_ms`, the peers receive BUSY unless `reset_busy_timers` is called at that interval.
+    reports why a peer rejected this node. `on_down(peer)` reports each attempt that was refused or closed without a
+    response, unlike those to a paused or cut-off peer. A peer that does not support `cluster_version()` gets no link.
+    With `busy_interval_ms`, the peers receive BUSY unless `reset_busy_timers` is called at that interval.
     """
 
     def __init__(
@@ -306,6 +307,7 @@ class PeerLinks:
         on_linked: Callable[[str, int], bool],
         on_lost: Callable[[str], None],
         on_refused: Callable[[str, int, str], None],
+        on_down: Callable[[str], None] = lambda peer: None,
         cluster_version: Callable[[], int] = lambda: OLDEST_PROTOCOL_VERSION,
         names: Resolver | None = None,
         encryption: NodeTls | None = None,
@@ -324,6 +326,7 @@ class PeerLinks:
         self._on_linked = on_linked
         self._on_lost = on_lost
         self._on_refused = on_refused
+        self._on_down = on_down
         self._cluster_version = cluster_version
         self._dialer = Dialer(names, encryption)
         self._encryption = encryption
@@ -565,7 +568,11 @@ class PeerLinks:
         except OSError as error:
             log.debug("cannot reach %s at %s: %s", name, ", ".join(addresses) or "no address", error)
             self._set_tls_problem(name, peer, str(error) if isinstance(error, TlsError) else "")
+            if isinstance(error, ConnectionError):
+                self._on_down(name)
             return None
+        if not link.accepted and not link.aborted:      # a proxy accepts connections for a node that is down
+            self._on_down(name)
         self._set_tls_problem(name, peer, "" if link.accepted else problem or self._tls_rejection(link))
         return link
 

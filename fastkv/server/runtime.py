@@ -180,6 +180,7 @@ class Runtime:
             on_linked=self._on_linked,
             on_lost=self._on_lost,
             on_refused=self._on_refused,
+            on_down=lambda peer: self.node.peer_down(peer),
             cluster_version=lambda: self.node.versions.in_log,
             encryption=encryption,
             busy_interval_ms=probe_interval_ms(config.raft),

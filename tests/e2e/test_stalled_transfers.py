@@ -81,6 +81,15 @@ def test_one_snapshot_is_enough(tmp_path: Path, stalled: str) -> None:
         assert any(f"{behind.node_id} has installed a snapshot" in node.log_text() for node in others)
 
 
+def test_a_dead_source_is_not_waited_for(tmp_path: Path) -> None:
+    with fetching(tmp_path, 3 * MIB) as (cluster, behind, _):
+        (source,) = [node for node in cluster if node.metric("snapshot_sent_bytes_total")]
+        source.kill()
+        eventually(lambda: f"the snapshot's source {source.node_id} is down" in behind.log_text(), what="the report")
+        cluster.network.bytes_per_s.clear()
+        eventually(lambda: behind.metric("snapshots_installed_total"), within_s=120, what="the other node's snapshot")
+
+
 @pytest.mark.sample
 def test_a_repeated_snapshot_is_reported(tmp_path: Path) -> None:
     """More is written during the transfer than any node keeps."""

@@ -95,6 +95,7 @@ class Events:
     def __init__(self) -> None:
         self.queue: asyncio.Queue[str] = asyncio.Queue()
         self.cluster_version = 1
+        self.down: list[str] = []
 
     def links(self, port: int, *, host: str = "127.0.0.1", names: Resolver | None = None) -> PeerLinks:
         links = PeerLinks(
@@ -107,6 +108,7 @@ class Events:
             on_linked=self.linked,
             on_lost=lambda peer: self.queue.put_nowait(f"{peer} lost"),
             on_refused=lambda peer, status, text: self.queue.put_nowait(f"{peer} refuses: {status} {text}"),
+            on_down=self.down.append,
             cluster_version=lambda: self.cluster_version,
             names=names,
         )

@@ -15,7 +15,7 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.chaos.polling import until
 from fastkv.raft.messages import TIMEOUT_NOW, Message
-from fastkv.server import peer_link
+from fastkv.server import dialer, peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink
 from fastkv.wire.client import HelloReply, encode_hello_reply
 from fastkv.wire.peer import decode_publish, encode_message, encode_publish
@@ -39,6 +39,34 @@ def test_frames_arrive_in_order_and_a_lost_link_comes_back() -> None:
         await links.close()
         assert not links.linked("b")
         peer.server.close()
+
+    run(scenario)
+
+
+def test_a_peer_is_down_if_it_closes_or_refuses_connections_but_not_if_it_is_silent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario() -> None:
+        events, writers = Events(), []
+        server = await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0)
+        links = events.links(server.sockets[0].getsockname()[1])
+        with monkeypatch.context() as patched:
+            patched.setattr(dialer, "TIMEOUT_S", 0.05)
+            links.start()
+            assert (await events.next(), events.down) == ("b lost", [])
+        server.close()
+        await until(lambda: events.down)
+        await links.close()
+        for writer in writers:
+            writer.close()
+
+        events = Events()
+        proxy = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
+        links = events.links(proxy.sockets[0].getsockname()[1])
+        links.start()
+        await until(lambda: events.down)
+        await links.close()
+        proxy.close()
 
     run(scenario)
 

@@ -107,6 +107,8 @@ class Links:
                 self._world.note_once(f"{node_id} does not let {own.node_id} in: {text}")
                 own.node.refused_by(node_id, status, text)
             again_us *= 4
+        elif self._world.network.is_connected(own.node_id, node_id) and self._world.is_refused(address):
+            own.node.peer_down(node_id)
         self._dial_later(node_id, again_us)
 
     # -- the transport -----------------------------------------------------------------------------------------------

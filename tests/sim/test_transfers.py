@@ -117,3 +117,19 @@ def test_a_source_that_keeps_no_log_for_its_standby_is_caught():
 
     with mock.patch.object(SnapshotInstaller, "trim", trim), pytest.raises(Violation, match="started over"):
         [StalledSplit(seed).check() for seed in range(6)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cluster", ["a new member", "five nodes"])
+@pytest.mark.parametrize("receiver_restarts", [False, True])
+def test_a_dead_source_is_replaced_before_a_stalled_one_would_be(cluster, receiver_restarts):
+    for seed in range(3):
+        run = CatchUp(seed, **CLUSTERS[cluster])
+        lab, stored = run.lab, run.receiver.stored
+        run.wait(lambda run=run: bool(run.begun), "the transfer")
+        lab.crash(run.source)
+        if receiver_restarts:
+            run.receiver.stop()
+            lab.start(run.receiver)
+        lab.pass_time(snapshots.MIN_STALL_TIMEOUTS - 2)
+        assert stored.part is None or stored.part[0] not in run.begun

@@ -232,6 +232,10 @@ class World:
                 return machine.process
         return None
 
+    def is_refused(self, address: str) -> bool:
+        """Return whether connections to an address are refused. Those to a paused process time out."""
+        return all(machine.process is None for machine in self.machines.values() if machine.address == address)
+
     def leader(self) -> Machine | None:
         """Return the machine that considers itself the leader of the highest term."""
         leaders = [machine for machine in self.machines.values() if machine.leads]

@@ -3,7 +3,7 @@
 The node that needs a snapshot requests it chunk by chunk, so it controls the source, the rate and where to resume. The
 serving node only keeps the last requested snapshot open. The leader is tried last, because it is the busiest. A member
 that does not respond, or has no suitable snapshot, is skipped. No two members have the same snapshot, so once bytes
-have arrived, their source is given time to recover from a stall.
+have arrived, their source is given time to recover from a stall, unless it is known to be down.
 """
 
 from __future__ import annotations
@@ -172,7 +172,7 @@ class SnapshotFetcher:
         self._partial: SnapshotInfo | None = None
         """A snapshot that an earlier process began to fetch, while this one looks for its source."""
         self._lack_partial: set[str] = set()
-        """The sources that have replied that they do not have it."""
+        """The sources that do not have it."""
         self._requested_offset = 0
         self._out_of_order: dict[int, bytes | memoryview] = {}
         """Chunks that arrived ahead of an earlier one, by offset. They total at most one window."""
@@ -244,6 +244,14 @@ class SnapshotFetcher:
             self._next_source()
         else:
             self._restart_requests()
+
+    def peer_down(self, node_id: str) -> None:
+        """Stop waiting for a node whose process has ended, because its snapshot has ended with it."""
+        self._lack_partial.add(node_id)
+        if len(self._sources) > 1 and node_id == self._sources[0] and not self._finishing:
+            if self._info is not None:
+                log.warning("the snapshot's source %s is down; asking %s", node_id, self._sources[1])
+            self._next_source()
 
     def tick(self, passed: int = 1) -> None:
         """Advance the clock, and retry or skip a source that does not respond."""
