@@ -280,7 +280,7 @@ class Node:
         self._checkpoint_due = self.machine.checkpointer.is_due
         self._applier.update_pause()
         self.time.tick(self.now)
-        self.watches.tick(passed, has_leader=self._readiness.hears_leader)
+        self.watches.tick(passed, has_leader=bool(raft.leader))
         self._long_work.follow_forwards(max(self._writes.largest_sent_bytes, self.commands.largest_sent_bytes))
         self._writes.expire(self._request_now)
         self._reads.expire(self._request_now)

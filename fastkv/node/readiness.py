@@ -62,17 +62,11 @@ class ReadinessTracker:
         self._led_ms = self._long_work_ms = _NEVER
         self._has_leader = False
 
-    @property
-    def hears_leader(self) -> bool:
-        """Whether this node leads or has recent contact with a leader. A learner never forgets its `raft.leader`."""
-        raft = self._raft
-        return raft.role == LEADER or (bool(raft.leader) and raft.since_leader < 2 * raft.parameters.election_ticks)
-
     def update(self) -> None:
         """Take a sample."""
         raft, machine = self._raft, self._machine
         self._now_ms = now_ms = raft.now_ns // 1_000_000
-        had_leader, self._has_leader = self._has_leader, self.hears_leader
+        had_leader, self._has_leader = self._has_leader, bool(raft.leader)
         if had_leader or self._has_leader:
             self._led_ms = now_ms
         if not self._is_recent(self._current_ms):

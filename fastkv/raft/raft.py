@@ -157,6 +157,14 @@ class Raft:
             self.elapsed = min(self.elapsed, self.parameters.election_ticks - 1)
         elif self.elapsed >= self.election_timeout:
             self.campaign()
+            if self.leader and self.leader_state is None:
+                self._forget_leader()
+
+    def _forget_leader(self) -> None:
+        """Give up a silent leader without a campaign, as a learner or a voter that may not lead has to."""
+        elapsed = self.elapsed
+        self.become_follower(self.term, NO_NODE)
+        self.elapsed = elapsed      # it campaigns as soon as it may
 
     def skippable_ticks(self) -> int:
         """Return how many ticks may be processed in one step without reaching the election timeout.

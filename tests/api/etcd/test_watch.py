@@ -14,6 +14,7 @@ from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import EtcdClient, etcd_client
 from tests.api.etcd.conftest import SETTINGS
 from tests.api.etcd.watch_stream import WatchStream
+from tests.cli.in_process import run
 from tests.framework.clients import binary_client
 from tests.framework.cluster import eventually, paused, running_cluster
 
@@ -239,6 +240,24 @@ def test_watches_survive_an_election_and_end_only_after_a_long_time_without_a_le
             cluster.restart(third)
             revision = kv.put("k", "4")
             assert revisions(patient.events(1)) == [revision]
+
+
+@pytest.mark.long
+def test_a_learner_that_is_cut_off_has_no_leader(tmp_path):
+    with running_cluster(tmp_path, 1, etcd=True, settings=SETTINGS) as cluster:
+        leader, learner = cluster.leader(), cluster.new_node("node-2")
+        addresses = learner.endpoint, f"127.0.0.1:{learner.http_port}"
+        assert run("member", "add", "node-2", *addresses, "--learner", "--endpoints", leader.endpoint).exit_code == 0
+        learner.start()
+        eventually(lambda: learner.health().get("status") == "ok", what="the catch-up")
+        with etcd_client(learner) as client, WatchStream(client, HAS_LEADER) as strict:
+            strict.create(b"k")
+            with leader.paused():
+                eventually(lambda: not learner.metric("server_has_leader"), what="the loss of the leader")
+                assert read_until_error(strict) == ([], errors.NO_LEADER)
+                status = client.call("Maintenance/Status")
+                assert (status.leader, list(status.errors)) == (0, [errors.NO_LEADER.text])
+            eventually(lambda: client.call("Maintenance/Status").leader, what="the leader's return")
 
 
 @pytest.mark.long

@@ -350,5 +350,5 @@ def test_a_learner_that_is_cut_off_ends_its_watches() -> None:
         learner.ticks(1)
     assert set(statuses) == {Status.OK}
     learner.ticks(200)
-    assert learner.node.leader, "it cannot campaign, so it never forgets its leader"
+    assert not learner.node.leader
     assert statuses[-1] == Status.WATCH_ENDED
