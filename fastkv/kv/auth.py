@@ -143,7 +143,7 @@ class AuthDocument:
             for name, role in self.roles.items()
         }
         required = {"required": True} if self.is_required else {}
-        users = {name: _encode_user(user) for name, user in self.users.items()}
+        users = {name: encode_user(user) for name, user in self.users.items()}
         return orjson.dumps({"users": users, "roles": roles, "tokens": dict(self.tokens), **required})
 
     @classmethod
@@ -153,7 +153,7 @@ class AuthDocument:
             return cls()
         found = orjson.loads(document)
         return cls(
-            {name: _decode_user(user) for name, user in found["users"].items()},
+            {name: decode_user(user) for name, user in found["users"].items()},
             {
                 name: Role(_decode_ranges(role["reads"]), _decode_ranges(role["writes"]), frozenset(role["rights"]))
                 for name, role in found["roles"].items()
@@ -184,13 +184,15 @@ class AuthDocument:
         }
 
 
-def _encode_user(user: User) -> dict[str, Any]:
+def encode_user(user: User) -> dict[str, Any]:
+    """Return a user's JSON object. The first password is where a node of 0.5 expects the only one."""
     first, *others = user.passwords or ("",)
     more = {"more_passwords": others} if others else {}
     return {"password": first, "roles": user.roles, **more}
 
 
-def _decode_user(encoded: Mapping[str, Any]) -> User:
+def decode_user(encoded: Mapping[str, Any]) -> User:
+    """Undo `encode_user`."""
     passwords = (encoded["password"], *encoded.get("more_passwords", ()))
     return User(tuple(filter(None, passwords)), tuple(encoded["roles"]))
 

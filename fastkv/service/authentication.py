@@ -505,9 +505,16 @@ def hash_request(request: Mapping[str, Any], hashes: Mapping[str, Sequence[str]]
         login = _login_in(change)
         return dict(change) if login is None else {**change, "password": found[login]}
 
-    if "changes" in request:
-        return {**request, "changes": list(map(replace_password, changes_of(request)))}
-    return replace_password(request)
+    changes = []
+    for change in changes_of(request):
+        changes.append(replace_password(change))
+        if change.get("remove") == "password" and (login := _login_in(change)):
+            # If shards have added a password while they were apart, it has several hashes.
+            others = [each for each in hashes[login[0]] if each != found[login] and verify_password(each, login[1])]
+            changes += [{**change, "password": each} for each in others]
+    if "changes" in request or len(changes) > 1:
+        return {name: value for name, value in request.items() if name != "password"} | {"changes": changes}
+    return changes[0]
 
 
 def split_credentials(credential: str, separator: str, users: Container[str]) -> list[tuple[str, str]]:

@@ -7,7 +7,7 @@ from itertools import count, permutations
 
 import pytest
 
-from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, User, apply_change
 from fastkv.kv.auth_history import Stamp, begin_history, has_history, merge, record_change
 
 DEPLOYMENT = "shop"
@@ -96,6 +96,88 @@ def test_the_passwords_of_a_user_are_merged_with_it(base):
     assert users(merged(one, both))["bob"].passwords == ("old", "new")
     rotated = changed(both, "a", remove="password", name="bob", password="old")
     assert [users(merged(rotated, older))["bob"].passwords for older in (one, both)] == [("new",), ("new",)]
+
+
+def test_a_removed_password_stays_removed_after_any_later_change_of_its_user(base):
+    old = changed(base, "a", set="user", name="bob", password="old")
+    both = changed(old, "a", add="password", name="bob", password="2")
+    for revocation, kept in [
+        ({"remove": "password", "password": "old"}, ("2",)),
+        ({"remove": "passwords"}, ()),
+        ({"set": "user", "password": "new"}, ("new",)),
+    ]:
+        revoked = changed(both, "a", name="bob", **revocation)
+        promoted = changed(both, "b", set="user", name="bob", roles=["admin"])
+        assert users(merged(revoked, promoted))["bob"] == User(kept, ("admin",))
+        added = changed(both, "b", add="password", name="bob", password="3")
+        assert users(merged(revoked, added))["bob"].passwords == (*kept, "3")
+
+
+def test_a_password_that_is_set_replaces_those_that_were_added_earlier_elsewhere(base):
+    old = changed(base, "a", set="user", name="bob", password="old")
+    added = changed(old, "a", add="password", name="bob", password="leaked")
+    assert users(merged(added, changed(old, "b", set="user", name="bob", password="new")))["bob"].passwords == ("new",)
+
+
+def test_a_user_that_two_shards_have_created_keeps_no_replaced_password(base):
+    one, other = (changed(base, writer, set="user", name="eve", password=f"old of {writer}") for writer in "ab")
+    replaced = changed(one, "a", set="user", name="eve", password="new")
+    promoted = changed(other, "b", set="user", name="eve", roles=["admin"])
+    assert users(merged(replaced, promoted))["eve"] == User(("new",), ("admin",))
+
+
+def test_a_change_on_an_old_backup_does_not_return_its_password():
+    def with_password(password):
+        return AuthDocument({"eve": User((password,))}).encode()
+
+    restored = begin_history(with_password("old"), DEPLOYMENT, from_backup=True)
+    promoted = changed(restored, "a2", set="user", name="eve", roles=["admin"])
+    assert users(merged(begin_history(with_password("new"), DEPLOYMENT), promoted))["eve"] == User(("new",), ("admin",))
+
+
+def test_revoked_roles_and_permissions_stay_revoked(base):
+    granted = changed(base, "a", changes=[
+        {"set": "role", "name": "app", "read": ["a/*", "secret/*"], "rights": ["backup"]},
+        {"set": "role", "name": "ops"},
+        {"set": "user", "name": "bob", "roles": ["app"]},
+    ])  # fmt: skip
+    revoked = changed(granted, "a", changes=[
+        {"set": "role", "name": "app", "read": ["a/*"]}, {"set": "user", "name": "bob", "roles": []},
+    ])  # fmt: skip
+    extended = changed(granted, "b", changes=[
+        {"set": "role", "name": "app", "read": ["a/*", "secret/*", "b/*"], "rights": ["backup", "log"]},
+        {"set": "user", "name": "bob", "roles": ["app", "ops"]},
+    ])  # fmt: skip
+    result = AuthDocument.decode(merged(revoked, extended)).describe()
+    assert result["roles"]["app"] == {"read": ["a/*", "b/*"], "write": [], "rights": ["log"]}
+    assert result["users"]["bob"]["roles"] == ["ops"]
+    again = changed(merged(revoked, extended), "a", set="user", name="bob", roles=["app"])
+    assert [users(merged(again, old))["bob"].roles for old in (granted, revoked, extended)] == [("app",)] * 3
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_shards_converge_and_no_removed_password_returns(seed):
+    rng = random.Random(seed)
+    shards = dict.fromkeys("abc", begin_history(AuthDocument({"bob": User(("first",))}).encode(), DEPLOYMENT))
+    removed = {shard: set() for shard in shards}
+    for step in range(60):
+        shard, other = rng.sample("abc", 2)
+        before = users(shards[shard])["bob"].passwords
+        request = rng.choice([
+            {"add": "password", "password": str(step)}, {"set": "user", "password": str(step)},
+            {"set": "user", "roles": ["admin"]},
+            *({"remove": "password", "password": each} for each in before[:1]), None, None, None,
+        ])  # fmt: skip
+        if request is None:
+            shards[shard] = merged(shards[shard], shards[other])
+            removed[shard] |= removed[other]
+        else:
+            shards[shard] = changed(shards[shard], shard, rng.randrange(1000), name="bob", **request)
+            removed[shard] |= set(before) - set(users(shards[shard])["bob"].passwords)
+        assert removed[shard].isdisjoint(users(shards[shard])["bob"].passwords)
+    for one, other in [*permutations("abc", 2)] * 2:
+        shards[one] = merged(shards[one], shards[other])
+    assert len(set(shards.values())) == 1
 
 
 def test_removed_tokens_leave_nothing_behind(base):

@@ -73,6 +73,27 @@ def test_shards_that_were_changed_apart_merge_their_changes(deployment):
 
 
 @pytest.mark.long
+def test_a_removed_password_does_not_return_from_a_shard_that_has_missed_the_removal(deployment):
+    a, b = deployment.start(a=1, b=1)
+    add_user(a, "web", password="old")
+    change(a, add="password", name="web", password="spare")     # the first second password needs all shards
+    b.close()
+    change(a, add="password", name="web", password="new")
+    change(a, remove="password", name="web", password="old")
+    a.close()
+    b.start()
+    for password in "new", "third":
+        change(b, add="password", name="web", password=password)
+    a.start()
+    eventually(lambda: can_log_in(a, "web", "third") and not can_log_in(b, "web", "old"), what="the merge")
+    assert (can_log_in(a, "web", "old"), can_log_in(a, "web", "new")) == (False, True)
+    eventually(lambda: not a.leader().metric("shards_unreachable"))
+    change(a, remove="password", name="web", password="new")        # each shard has made a hash of it
+    for cluster in a, b:
+        assert [can_log_in(cluster, "web", password) for password in ("old", "new", "third")] == [False, False, True]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("protocol_version", [10, 11])
 def test_a_shard_that_is_restored_from_the_first_one_s_backup_brings_no_old_users(tmp_path, protocol_version):
     with Deployment(tmp_path, secure=True, settings={"cluster": {"protocol_version": protocol_version}}) as deployment:
