@@ -27,15 +27,15 @@ from fastkv._core.key_set import EVERY_DB, KeySet
 from fastkv._core.log.command import prefix_end
 
 EXTENDED_MIN_VERSION = 11
-"""The protocol version for a user with several passwords, or with ranges that do not fit inline (`KeySet`)."""
+"""The protocol version for long names, several passwords, or a user's ranges that do not fit inline (`KeySet`)."""
 ADMIN = "admin"
 """The built-in role with every permission."""
 RIGHTS = ("status", "log", "backup", "members", "users")
 """Permissions that are not about keys: view status and the console, read the log, take backups, change members and the
 leader, and manage users.
 """
-MAX_NAME_BYTES = 255
-"""The limit for the name of a user or a role."""
+OLD_NAME_BYTES = 255
+"""The limit for the name of a user or a role below `EXTENDED_MIN_VERSION`."""
 TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 TOKEN_NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
@@ -121,6 +121,8 @@ class AuthDocument:
         return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
 
     def _is_extended(self) -> bool:
+        if any(len(name.encode()) > OLD_NAME_BYTES for name in (*self.users, *self.roles)):
+            return True
         if any(len(user.passwords) > 1 for user in self.users.values()):
             return True
         if any(each[2:] == (EVERY_DB,) for role in self.roles.values() for each in (*role.reads, *role.writes)):
@@ -327,8 +329,8 @@ def _change_passwords(document: AuthDocument, request: Mapping[str, Any]) -> Use
 def _check_name(kind: str, name: str) -> None:
     if kind == "token" and not TOKEN_NAME.fullmatch(name):
         raise ValueError(f'"name" must be {TOKEN_NAME_ALLOWED}')
-    if not name.isprintable() or name != name.strip() or not 0 < len(name.encode()) <= MAX_NAME_BYTES:
-        raise ValueError(f'"name" must be 1 to {MAX_NAME_BYTES} bytes of printable text, without a space at either end')
+    if not name or not name.isprintable() or name != name.strip():
+        raise ValueError('"name" must be printable text that is not empty, without a space at either end')
 
 
 def _has_administrator(document: AuthDocument) -> bool:

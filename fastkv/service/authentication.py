@@ -26,7 +26,7 @@ from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.key_set import KeySet
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
-from fastkv.kv.auth import ADMIN, MAX_NAME_BYTES, AuthDocument, Role, Token, User, changes_of
+from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User, changes_of
 from fastkv.node import Node
 from fastkv.service.logins import LoginId, Logins, is_login, login_id, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
@@ -94,6 +94,7 @@ class Authenticator:
         """By the names of the roles."""
         self._stored: set[str] = set()
         """The hashes of all passwords."""
+        self._name_lengths: list[int] = []
         self._callers: dict[str, Caller] = {}
         self._token_callers: dict[Token | _Login, Caller] = {}
         """Each token in use has a caller separate from its user's, which is revoked when the token expires."""
@@ -125,6 +126,7 @@ class Authenticator:
         stored_before = self._stored
         self.access = AuthDocument.decode(self._node.guard.document)
         self._stored = {stored for user in self.access.users.values() for stored in user.passwords}
+        self._name_lengths = sorted(set(map(len, self.access.users)))
         self._verified = {digest: stored for digest, stored in self._verified.items() if stored in self._stored}
         ends_logins = any(map(self.logins.may_exist_for, stored_before - self._stored))
         if self.access.roles != before.roles:
@@ -302,11 +304,13 @@ class Authenticator:
         scheme, _, credential = credentials.partition(" ")
         if scheme.lower() not in SEPARATORS:
             return False
-        candidates = split_credentials(credential.strip(), SEPARATORS[scheme.lower()], self.access.users)
+        candidates = split_credentials(
+            credential.strip(), SEPARATORS[scheme.lower()], self.access.users, self._name_lengths
+        )
         return not any(self._is_verified(each[0], self._digest(*each)) for each in candidates)
 
     def _by_password(self, credential: str, separator: str, on_result: AuthCallback) -> None:
-        candidates = split_credentials(credential, separator, self.access.users)
+        candidates = split_credentials(credential, separator, self.access.users, self._name_lengths)
         if not candidates:
             on_result(None, "invalid `Basic` credentials: expected the Base64 encoding of NAME:PASSWORD")
         elif len(candidates) == 1:
@@ -517,21 +521,21 @@ def hash_request(request: Mapping[str, Any], hashes: Mapping[str, Sequence[str]]
     return changes[0]
 
 
-def split_credentials(credential: str, separator: str, users: Container[str]) -> list[tuple[str, str]]:
+def split_credentials(
+    credential: str, separator: str, users: Container[str], name_lengths: Iterable[int]
+) -> list[tuple[str, str]]:
     """Return each (name, password) that the text after the scheme can mean, or nothing if it is malformed.
 
-    If it names none of `users`, return one pair anyway, so that an unknown user is not rejected faster.
+    If it names none of `users`, return one pair anyway, so that an unknown user is not rejected faster. Only their
+    `name_lengths` are tried, because a split at every separator would take quadratic time.
     """
     try:
         text = b64decode(credential, validate=True).decode()
     except ValueError:      # invalid ASCII, Base64 or UTF-8
         return []
-    candidates = []
-    at = first = text.find(separator)
-    while 0 <= at <= MAX_NAME_BYTES:
-        if text[:at] in users:
-            candidates.append((text[:at], text[at + 1 :]))
-        at = text.find(separator, at + 1)
+    ends = [at for at in name_lengths if text.startswith(separator, at) and text[:at] in users]
+    candidates = [(text[:at], text[at + 1 :]) for at in ends]
+    first = text.find(separator)
     return candidates if candidates or first < 0 else [(text[:first], text[first + 1 :])]
 
 

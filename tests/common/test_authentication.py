@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from base64 import b64encode
 
 import pytest
 
@@ -12,7 +13,7 @@ from fastkv.errors import NotDone, OutcomeUnknown, PermissionDenied, Unauthentic
 from tests.cli.in_process import run
 from tests.framework.apis import Etcd, Http, Redis, every_api
 from tests.framework.clients import ANONYMOUS, Login, cli_environment, raw_client, redis_client
-from tests.framework.security import authority, running_secure_cluster, secure_cluster
+from tests.framework.security import authority, change, running_secure_cluster, secure_cluster
 
 pytestmark = pytest.mark.integration
 
@@ -45,6 +46,25 @@ def test_each_kind_of_credentials_names_the_user(node, name):
     with redis_client(node, Login(token=token)) as redis, Http(node, Login(token=token)) as http:
         assert redis.acl_whoami() == http.send("GET /")["user"] == name
         assert redis.client_info()["user"] == name.replace(" ", r"\x20")
+
+
+@pytest.mark.long
+def test_a_name_may_be_long(secure):
+    name = "https://issuer.example/" + "group:" * 425
+    change(secure, changes=[
+        {"set": "role", "name": name, "read": ["long/*"], "write": ["long/*"]},
+        {"set": "user", "name": name, "roles": [name], "password": "a:b"},
+    ])  # fmt: skip
+    with every_api(secure.followers()[0], user=Login(name, "a:b")) as clients:
+        for client in clients:
+            client.put("long/k", b"v")
+            with pytest.raises(PermissionDenied):
+                client.put("k", b"v")
+    basic = {"Authorization": "Basic " + b64encode(f"{name}:a:b".encode()).decode()}
+    assert secure.leader().request("GET", "/", headers=basic)[1]["user"] == name
+    with redis_client(secure.leader(), Login(name, "a:b")) as redis:
+        assert redis.acl_whoami() == name
+        assert [each["user"] for each in redis.client_list()][:1] == [name]
 
 
 @pytest.mark.parametrize("api", [Etcd, Redis])

@@ -368,7 +368,9 @@ CLIENT_REQUESTS = {
         lambda data: FrameReader(4096).feed(data), [encode_frame(Opcode.PING, 0, 0, 1, b"hi") * 2], (FrameTooLarge,)
     ),
     "hello": Decoder(client.decode_hello, [client.encode_hello_body(2, "node-1", "demo", disk=7, address="a:1")]),
-    "credentials": Decoder(lambda data: split_credentials(data.decode("latin-1"), ":", ()), [b"YWxpY2U6c2VjcmV0"], ()),
+    "credentials": Decoder(
+        lambda data: split_credentials(data.decode("latin-1"), ":", ["alice"], [5]), [b"YWxpY2U6c2VjcmV0"], ()
+    ),
     "redis pattern": Decoder(lambda data: matches(data, data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_int64, [b"-15", b"0"], (CommandError,)),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),

@@ -75,7 +75,7 @@ def test_tokens_are_removed_with_their_user() -> None:
         ({"remove": "user", "name": "bob"}, "user bob not found"),
         ({"set": "user", "name": "bob", "roles": ["app"]}, "role app not found"),
         ({"set": "token", "name": "b b"}, '"name" must be 1 to 64 letters'),
-        *(({"set": "user", "name": name}, "1 to 255 bytes") for name in ("", " b", "b\0b", "b\nb", "é" * 128)),
+        *(({"set": "user", "name": name}, "printable text") for name in ("", " b", "b\0b", "b\nb")),
         ({"set": "role", "name": ADMIN}, "admin role cannot be changed"),
         ({"set": "role", "name": "app", "rights": ["everything"]}, '"rights" may only contain'),
         ({"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}, "user bob not found"),
@@ -93,6 +93,12 @@ def test_tokens_are_removed_with_their_user() -> None:
 def test_invalid_changes_are_rejected(asked: dict[str, object], says: str) -> None:
     with pytest.raises((ValueError, AuthChangeRefusedError), match=says):
         apply_change(FOUNDED, asked)
+
+
+@pytest.mark.parametrize("kind", ["user", "role"])
+def test_a_long_name_needs_protocol_version_11(kind: str) -> None:
+    changes = [{"set": kind, "name": name} for name in ("x" * 255, "é" * 128, "x" * 100_000)]
+    assert [apply_change(FOUNDED, change).min_version for change in changes] == [3, 11, 11]
 
 
 def test_the_first_user_need_not_be_an_administrator_only_if_there_is_none() -> None:

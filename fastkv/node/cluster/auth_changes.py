@@ -22,8 +22,8 @@ NOT_FIRST_SHARD = "this cluster cannot change the users and roles of all shards:
 AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
 DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
 EXTENDED_UNSUPPORTED = (
-    "several passwords, keys of every database, long keys and more than 64 key ranges for a user need protocol version "
-    "11 on all nodes of all shards: upgrade or start them first; nothing was done"
+    "several passwords, keys of every database, long keys or names, and more than 64 key ranges for a user need "
+    "protocol version 11 on all nodes of all shards: upgrade or start them first; nothing was done"
 )
 UNSUPPORTED = {DATABASE_MIN_VERSION: DATABASES_UNSUPPORTED, EXTENDED_MIN_VERSION: EXTENDED_UNSUPPORTED}
 DOCUMENT_SHARE = 32
