@@ -17,11 +17,11 @@ _BY_DIRECTORY = {
     "api/binary": "peer_frames",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",
-    "node": "interfaces node",
-    "node/clocks": "cluster_time idle outages",
+    "node": "components interfaces maintenance node peers ready_handler",
+    "node/clocks": "cluster_time idle outages peer_clocks ticks",
     "node/cluster": "eligibility gossip hash_check members",
     "node/redis": "command_leader command_path pending_batch",
-    "node/replication": "applier disk_budget persistence raft_io snapshot_install",
+    "node/replication": "applier disk_budget lazy_apply persistence raft_io snapshot_install",
     "node/requests": "admission auth_guard batching long_work pending_writes reads recent_reads sequencer "
     "staleness watches write_path",
     "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
@@ -29,6 +29,7 @@ _BY_DIRECTORY = {
     "server": "client_memory peer_link scheduler stall_monitor ticker",
     "service": "key_value request_metrics results",
     "storage/wal": "format index wal",
+    "support": "invariants",
     "wire": "commands peer requests",
 }
 SOURCES = [os.path.join(place, f"{name}.py") for place, names in _BY_DIRECTORY.items() for name in names.split()]

@@ -13,13 +13,14 @@ PACKAGE = ROOT / "fastkv"
 
 LEAVES = {
     "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream", "raft_log_types",
-    "rdb", "redaction", "shard_map", "version",
+    "rdb", "redaction", "shard_map", "support", "version",
 }  # fmt: skip
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "rdb": set(),
     "shard_map": set(),
     "_core": {"rdb", "shard_map"},
+    "support": set(),
     "version": set(),
     "compiled": set(),
     "raft_log_types": {"_core"},
@@ -32,7 +33,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "config": {"errors", "lookalikes", "rdb", "redaction", "version"},
     "nonblocking_stream": set(),
     "logging_setup": {"nonblocking_stream", "config", "redaction"},
-    "raft": {"_core", "raft_log_types"},
+    "raft": {"_core", "raft_log_types", "support"},
     "storage": {"_core", *LEAVES},
     "wire": {"_core", *LEAVES},
     "kv": {"_core", "wire", *LEAVES},
@@ -57,7 +58,7 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 
 RAFT_MAY_IMPORT = {
     "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
-    "fastkv._core.codes", "fastkv._core.marks",
+    "fastkv._core.codes", "fastkv._core.marks", "fastkv.support.invariants",
     "fastkv._core.log.entry", "fastkv.raft_log_types", "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip
 """Everything that consensus may know of: no clock, no sockets, no files, no threads."""
@@ -130,7 +131,7 @@ def test_decision_logic_never_blocks() -> None:
         assert not found, short(path)
 
 
-INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
+INSIDE_A_NODE = {"machine", "parts", "raft"}
 AT_WORK = {
     f"self._node.machine.{name}"
     for name in ("checkpointer", "disk_reader", "history", "ranges", "scanner", "table")
@@ -170,12 +171,12 @@ def test_the_check_sees_what_is_read_through_a_node() -> None:
     source = """
 def f(self, node, config):
     raft = self._node.raft
-    shown = node.log.bytes_on_disk, self.node.machine.key_count, node._gossip
+    shown = node.parts.log.bytes_on_disk, self.node.machine.key_count, node._gossip
     self._node.machine.scanner.scan(question)
     return node.status().term, config.raft.reads, self.log, node.leader
 """
     found = [what for _, what in inside_a_node(source)]
-    assert sorted(found) == ["node._gossip", "node.log", "self._node.raft", "self.node.machine"]
+    assert sorted(found) == ["node._gossip", "node.parts", "self._node.raft", "self.node.machine"]
 
 
 def test_the_compiled_core_imports_only_the_rdb_decoder_and_the_shard_map() -> None:

@@ -3,8 +3,8 @@
 Changes are passed to the files before memory discards them, and are durable before the checkpoint that covers them. A
 restart replays the log after that checkpoint, so the two parts always join.
 
-Readers of old changes share one loaded segment. Each pump they ask for their next changes, and segments are loaded in
-ascending order, so any number of readers costs about one pass over the files.
+Readers of old changes share one loaded segment. In each iteration they ask for their next changes, and segments are
+loaded in ascending order, so any number of readers costs about one pass over the files.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MIN_PENDING_BYTES = 8 * RUN_BYTES
 """This much may always wait for the disk before writes do."""
 MIN_VIEW_BYTES = 1 << 20
 MAX_READS = 1 << 14
-STEPS_PER_PUMP = 8
+STEPS_PER_ITERATION = 8
 """Each takes up to a millisecond."""
 
 
@@ -54,7 +54,7 @@ class ChangeHistory:
         self._limit_bytes, self._age_ticks, self._buffer_bytes = limit_bytes, age_ticks, buffer_bytes
         self._segment: ChangeRun | None = None
         self._wanted: list[int] = []
-        """The revisions after which readers have found nothing loaded, in this pump."""
+        """The revisions after which readers have found nothing loaded, in this iteration."""
         self._is_segment_used = self._is_loading = False
         self._reads: deque[_Read] = deque()
         self.is_behind = False
@@ -115,7 +115,7 @@ class ChangeHistory:
     # -- reading -------------------------------------------------------------------------------------------------------
 
     def changes_after(self, revision: int) -> ChangeRun | None:
-        """Return changes that follow `revision`, or None if the caller must ask again in a later pump."""
+        """Return changes that follow `revision`, or None if the caller must ask again in a later iteration."""
         memory, segment = self._table.history, self._segment
         if revision >= memory.compacted:
             return ChangeRun(memory, self._table.revision)
@@ -185,12 +185,14 @@ class ChangeHistory:
         """Whether `advance` has anything to do."""
         return bool(self._reads or self._wanted or self._segment)
 
-    def advance(self) -> bool:
-        """Continue the reads, and load the next segment. Return whether to call again without waiting.
+    def advance(self) -> None:
+        """Continue the reads, and load the next segment. `wake` is called if more can be done without waiting.
 
         Call this after the watches have asked for their changes, while no entry is partly applied.
         """
-        steps = STEPS_PER_PUMP
+        if not self.is_busy:
+            return
+        steps = STEPS_PER_ITERATION
         for _ in range(len(self._reads)):
             if not steps or not self._reads:
                 break
@@ -198,14 +200,13 @@ class ChangeHistory:
         was_used, wanted = self._is_segment_used, self._wanted
         self._is_segment_used, self._wanted = False, []
         if was_used or not steps:
-            return True
-        if wanted and not self._is_loading and self.files is not None:
+            self.wake()
+        elif wanted and not self._is_loading and self.files is not None:
             position = self._segment.last if self._segment else 0
             self._is_loading = True
             self.files.load(min(wanted, key=lambda revision: (revision < position, revision)), self._loaded)
         elif not self._is_loading:
             self._segment = None
-        return False
 
     def _step(self, read: _Read) -> bool:
         """Continue or finish a read. Return whether it could."""

@@ -18,6 +18,7 @@ from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.scan_views import ScanViews
 from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
+from fastkv.support.invariants import require
 
 HARD_LIMIT = 2
 """While checkpoints fail, the memtable may grow to this multiple of `memtable_bytes`. Then writes are refused."""
@@ -325,3 +326,12 @@ class Checkpointer:
         self.error = self._fatal
         self.log_bytes = self._age = self._retry_in = self._frozen_store_bytes = 0
         self._notify_waiters(None)
+
+    def check_invariants(self) -> None:
+        """Check what is true between any two events."""
+        applied_index = self._table.applied_index
+        frozen_index = self.stored_index if self._frozen is None else self._frozen.meta.applied_index
+        require(self.stored_index <= frozen_index <= applied_index, "stored <= frozen <= applied index")
+        require(self._frozen is not None or not self.is_writing, "only a frozen memtable is written")
+        require(self._frozen is not None or self._frozen_store_bytes == 0, "stored changes have freed their budget")
+        require(not self._waiters or self._waiters[0][0] > self.stored_index, "each stored flush has its reply")

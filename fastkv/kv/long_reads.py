@@ -46,11 +46,18 @@ class LongReads:
             self._queue.append(_Read(execute, done, fail))
         self._disk_reader.on_done()
 
-    def advance(self) -> bool:
-        """Run the first read for a slice. Return whether to call again without waiting for anything."""
-        table = self._table
-        if not self._queue or self._ticket > self._disk_reader.done or (self._running is None and table.is_applying):
+    @property
+    def can_advance(self) -> bool:
+        """Whether a read is queued, and has nothing to wait for."""
+        if not self._queue or self._ticket > self._disk_reader.done:
             return False
+        return self._running is not None or not self._table.is_applying
+
+    def advance(self) -> None:
+        """Run the first read for a slice, if it can run."""
+        if not self.can_advance:
+            return
+        table = self._table
         if self._running is None:
             frozen = FrozenKeyspace(table)
             self._running = frozen, Fiber(self._queue[0].execute, frozen)
@@ -63,8 +70,6 @@ class LongReads:
         elif frozen.fetch_queue:
             table.fetch_queue.extend(frozen.take_fetch_queue())
             self._ticket = self._disk_reader.request_fetch()
-            return False
-        return True
 
     def fail_all(self, status: int) -> None:
         """End all reads with `status`, and release the frozen state."""

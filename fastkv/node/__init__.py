@@ -1,17 +1,18 @@
 """The node: Raft, the state machine and the log store, combined without sockets, clocks or threads.
 
-* `node.Node` connects the parts. Requests and peer messages go in, and one synchronous `pump` per event-loop iteration
-  produces frames and responses.
+* `node.Node` schedules the work. Requests and peer messages go in, and each synchronous *iteration* produces frames and
+  responses. `components` wires the parts, `peers` dispatches frames, and `maintenance` has the periodic work.
 * `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
-* `replication/` executes Raft's work, `cluster/` follows the members, and `clocks/` keeps the time.
+* `ready_handler` and `replication/` execute Raft's work, `cluster/` follows the members, and `clocks/` keeps
+  the time.
 * `status` reports the node's state as plain values, and `readiness` decides whether it keeps up with the cluster.
 * `interfaces` defines what a node needs from its environment.
 
 The server runs a node on uvloop and real disks. The simulator runs the same code on a virtual clock, network and disk.
 """
 
-from fastkv.node.interfaces import Addresses, NodeParameters, PeerStatus, Transport
+from fastkv.node.interfaces import Addresses, Host, NodeParameters, PeerStatus, Transport
 from fastkv.node.node import Node
 from fastkv.node.status import NodeStatus
 
-__all__ = ["Addresses", "Node", "NodeParameters", "NodeStatus", "PeerStatus", "Transport"]
+__all__ = ["Addresses", "Host", "Node", "NodeParameters", "NodeStatus", "PeerStatus", "Transport"]

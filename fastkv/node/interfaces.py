@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
+from fastkv.storage.interfaces import Disk
 from fastkv.version import PROTOCOL_VERSION
 
 
@@ -59,6 +60,34 @@ a long time replays old memberships. And if all nodes moved at the same time, no
 """
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Host:
+    """What a node needs from the process that runs it."""
+
+    transport: Transport
+    run_soon: Callable[[], None]
+    """Calls `Node.run_iteration` once, after all available input is read."""
+    run_now: Callable[[], None]
+    """Like `run_soon`, but may do so before it returns."""
+    count_ticks: Callable[[], None]
+    """Reports the ticks that have elapsed while the node was asleep."""
+    clock: Callable[[], int]
+    """Returns monotonic nanoseconds, which also advance while the process is paused or the machine is suspended."""
+    wall_ms: Callable[[], int]
+    lag_record: LagRecord
+    disk: Disk | None
+    on_members: Callable[[Addresses], None]
+    """Receives the peers and their addresses, whenever they change."""
+    on_removed: Callable[[str], None]
+    """Receives the reason when the cluster has removed this node."""
+    on_bootstrap_rejected: Callable[[], None]
+    """Persists that the cluster rejects this node as an initial member, although its configuration lists it as one."""
+    report: Callable[[], dict[str, Any]]
+    """Returns extra data for the node's status."""
+    checks_every_event: bool
+    """Whether the node checks all its invariants after every event, instead of the cheap ones at each maintenance."""
+
+
 @dataclass(frozen=True, slots=True)
 class NodeParameters:
     """The identity and limits of one node."""
@@ -77,6 +106,9 @@ class NodeParameters:
     """The interval between status broadcasts. A change of role or term is broadcast immediately."""
     status_expiry_ticks: int
     """A peer that sends no status for this long is shown as Unknown."""
+    value_limit_bytes: int
+    open_limit_bytes: int
+    """The maximum size of a batch that is still open. Further requests fail with OVERLOADED."""
     waiting_limit_bytes: int
     """The maximum size of the writes waiting for a leader or its reply. Further writes fail with OVERLOADED."""
     log_memory_bytes: int

@@ -6,14 +6,16 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from fastkv._core.codes import Kind, Status
+from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.state.shards.shard_state import copy_entries
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.clocks.ticks import Ticks
+from fastkv.node.replication.log_inspect import read_page
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import LEADER, Membership, NotLeader, Overloaded, Raft, Transferring
-from fastkv.raft_log_types import Segment
 from fastkv.shard_map import ShardRecord
 from fastkv.wire.shards import Entries
 
@@ -31,14 +33,19 @@ def _compare_and_set(kind: int, version: int, document: bytes) -> EntryBatch:
 
 
 class ShardLog:
-    """Changes the shard record, and copies entries and users from other shards. `now` returns the requests' tick."""
+    """Changes the shard record, and copies entries and users from other shards."""
 
     def __init__(
         self, raft: Raft, machine: StateMachine, time: ClusterTime, guard: AuthGuard, writes: WritePath,
-        read_log: Callable[[int, int, int], list[Segment]], wake: Callable[[], None], now: Callable[[], int],
+        ingress: Ingress, ticks: Ticks,
     ) -> None:  # fmt: skip
-        self._raft, self._machine, self._time, self._guard, self._writes = raft, machine, time, guard, writes
-        self._read_log, self._wake, self._now = read_log, wake, now
+        self._raft = raft
+        self._machine = machine
+        self._time = time
+        self._guard = guard
+        self._writes = writes
+        self._ingress = ingress
+        self._ticks = ticks
         self.on_change: list[Callable[[], object]] = []
         """Called when the applied record may have changed."""
         self.changed()
@@ -88,7 +95,7 @@ class ShardLog:
         if 0 < first <= self._raft.log.base_index:
             return None
         count = min(MAX_ENTRIES, machine.applied_index + 1 - first) if first else 0
-        batches = [segment.batch for segment in self._read_log(first, ENTRIES_BYTES, count)]
+        batches = [segment.batch for segment in read_page(self._raft.log, first, ENTRIES_BYTES, count)]
         if len(batches) > 1 and batches[-1].nbytes > ENTRIES_BYTES:     # the largest entry fills a frame
             batches.pop()
         time_ms, term = self._time.time_and_term()      # the time of an earlier leader may be ahead
@@ -112,12 +119,12 @@ class ShardLog:
         def applied(status: int, results: bytes) -> None:
             done(status or int.from_bytes(results[:2], "little"))
 
-        self._writes.submit_own(batch, applied, self._now())
-        self._wake()
+        self._writes.submit_own(batch, applied, self._ticks.request_now)
+        self._ingress.request_wake()
 
     def copy_users(self, version: int, document: bytes) -> None:
         """Try once to replace the auth document, if it still has this version."""
         if self._guard.is_settled and not self._machine.is_pinned:
             with suppress(NotLeader, Overloaded, Transferring):     # the next poll tries again
                 self._guard.proposed(self._raft.propose(_compare_and_set(Kind.ENTRY_RULES, version, document))[0])
-                self._wake()
+                self._ingress.request_wake()

@@ -11,25 +11,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.ingress import Ingress
-from fastkv.kv.state_machine import StateMachine
-from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.cluster.eligibility import reason_name
-from fastkv.node.cluster.gossip import Gossip
-from fastkv.node.cluster.hash_check import HashChecker
-from fastkv.node.cluster.members import Members
-from fastkv.node.cluster.one_way_links import OneWayLinks
-from fastkv.node.cluster.versions import VersionTracker
-from fastkv.node.interfaces import NodeParameters, PeerStatus
-from fastkv.node.readiness import Readiness, ReadinessTracker
-from fastkv.node.redis.command_path import CommandPath
-from fastkv.node.replication.snapshot_install import SnapshotInstaller
-from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
-from fastkv.node.requests.admission import EXHAUSTED, MIN_LOG_BYTES, AdmissionControl
-from fastkv.node.requests.watches import WatchRegistry
-from fastkv.node.requests.write_path import WritePath
+from fastkv.node.components import Components
+from fastkv.node.interfaces import PeerStatus
+from fastkv.node.readiness import Readiness
+from fastkv.node.requests.admission import EXHAUSTED, MIN_LOG_BYTES
 from fastkv.raft import LEADER, Membership, Raft
-from fastkv.storage.interfaces import LogStore
 
 
 @dataclass(slots=True, kw_only=True)        # a frozen one would take three times as long to build
@@ -166,134 +153,94 @@ class NodeStatus:
         }
 
 
-class StatusBuilder:
-    """Builds a `NodeStatus` from a node's components."""
+def build_status(parts: Components) -> NodeStatus:
+    """Return the current status of a node."""
+    now = parts.ticks.now
+    raft = parts.raft
+    machine = parts.machine
+    log = parts.log
+    fetch = parts.fetch
+    leases = machine.table.leases
+    history = machine.history
+    usage = machine.table.usage
+    quotas = machine.table.quotas
+    peers = parts.gossip.recent_statuses(now)
+    here, total = fetch.progress
+    return NodeStatus(
+        node_id=raft.node_id,
+        role=raft.role,
+        term=raft.term,
+        leader=raft.leader,
+        election_reason=reason_name(raft.transfer_reason),
+        membership=raft.membership,
+        newest_version=parts.versions.newest,
+        cluster_version=parts.versions.reported,
+        peers=peers,
+        status_age_ms={
+            peer: round((now - status.received_tick) * parts.parameters.tick_ms) for peer, status in peers.items()
+        },
+        reports={peer: status.report for peer, status in parts.gossip.last_statuses().items()},
+        lags=measure_lags(raft),
+        base_index=raft.log.base_index,
+        last_index=raft.log.last_index,
+        durable_index=raft.log.durable_index,
+        commit_index=raft.commit_index,
+        applied_index=raft.applied_index,
+        log_bytes=log.bytes_on_disk,
+        log_has_space=log.has_space(MIN_LOG_BYTES),
+        disk_full=parts.admission.disk_full,
+        disk_exhausted=parts.admission.disk_state >= EXHAUSTED,
+        disk_problem=parts.admission.problem,
+        revision=machine.revision,
+        keys=machine.table.user_key_count,
+        databases=machine.table.keys_by_db,
+        database_limit=parts.parameters.databases,
+        live_bytes=usage.bytes_by_db,
+        evictable_bytes=quotas.evictable_by_db,
+        garbage_bytes=usage.garbage_bytes,
+        quotas=quotas.settings,
+        full_scopes=tuple(quotas.full_scopes),
+        keys_evicted=quotas.evicted_by_db,
+        state_hash=machine.state_hash,
+        store_away=machine.checkpointer.store_away,
+        views_open=len(machine.scan_views),
+        time_known=parts.time.known,
+        unix_ms=parts.time.unix_ms,
+        time_offset_ms=parts.time.offset_ms,
+        clock_skew_ms=parts.time.skew_ms,
+        leases=leases.count,
+        keys_expiring=leases.expiring_key_count,
+        keys_expiring_by_db=leases.count_expiring_keys(),
+        keys_expired=machine.table.expired_count,
+        watchers=len(parts.watches),
+        watchers_dropped=parts.watches.dropped_count,
+        history_bytes=machine.table.history.nbytes,
+        history_disk_bytes=0 if history.files is None else history.files.nbytes,
+        oldest_revision=history.oldest,
+        proposals_pending=parts.writes.pending + parts.commands.pending,
+        proposals_failed=parts.writes.failed,
+        refuses_writes=parts.ingress.refuse_writes != Status.OK,
+        snapshots_installed=parts.installer.count,
+        snapshot_bytes_sent=parts.snapshots.sent_bytes,
+        snapshot_bytes_received=fetch.received_bytes,
+        fetch_progress={"bytes": here, "total_bytes": total} if fetch.active else None,
+        alarm=parts.hash_checker.alarm,
+        refusal="" if raft.leader else parts.members.refusal,
+        identity_warnings=tuple(parts.members.identity_warnings),
+        fetch_problem=fetch.problem if fetch.active else "",
+        snapshot_attempts=fetch.attempts.count,
+        repeated_fetch_problem=fetch.attempts.problem,
+        one_way_links=parts.one_way_links.problems(now),
+        readiness=parts.readiness.check(),
+    )
 
-    def __init__(
-        self,
-        parameters: NodeParameters,
-        raft: Raft,
-        machine: StateMachine,
-        log: LogStore,
-        ingress: Ingress,
-        *,
-        hash_checker: HashChecker,
-        time: ClusterTime,
-        watches: WatchRegistry,
-        gossip: Gossip,
-        members: Members,
-        versions: VersionTracker,
-        writes: WritePath,
-        commands: CommandPath,
-        snapshots: SnapshotServer,
-        fetch: SnapshotFetcher,
-        installer: SnapshotInstaller,
-        admission: AdmissionControl,
-        readiness: ReadinessTracker,
-        one_way_links: OneWayLinks,
-    ) -> None:
-        self._parameters = parameters
-        self._raft = raft
-        self._machine = machine
-        self._log = log
-        self._ingress = ingress
-        self._hash_checker = hash_checker
-        self._time = time
-        self._watches = watches
-        self._gossip = gossip
-        self._members = members
-        self._versions = versions
-        self._writes = writes
-        self._commands = commands
-        self._snapshots = snapshots
-        self._fetch = fetch
-        self._installer = installer
-        self._admission = admission
-        self._readiness = readiness
-        self._one_way_links = one_way_links
 
-    def build(self, now: int) -> NodeStatus:
-        """Return the status at tick `now`."""
-        raft, machine, log, fetch = self._raft, self._machine, self._log, self._fetch
-        leases, history = machine.table.leases, machine.history
-        usage, quotas = machine.table.usage, machine.table.quotas
-        peers = self._gossip.recent_statuses(now)
-        here, total = fetch.progress
-        return NodeStatus(
-            node_id=raft.node_id,
-            role=raft.role,
-            term=raft.term,
-            leader=raft.leader,
-            election_reason=reason_name(raft.transfer_reason),
-            membership=raft.membership,
-            newest_version=self._versions.newest,
-            cluster_version=self._versions.reported,
-            peers=peers,
-            status_age_ms={
-                peer: round((now - status.received_tick) * self._parameters.tick_ms) for peer, status in peers.items()
-            },
-            reports={peer: status.report for peer, status in self._gossip.last_statuses().items()},
-            lags=self.lags(),
-            base_index=raft.log.base_index,
-            last_index=raft.log.last_index,
-            durable_index=raft.log.durable_index,
-            commit_index=raft.commit_index,
-            applied_index=raft.applied_index,
-            log_bytes=log.bytes_on_disk,
-            log_has_space=log.has_space(MIN_LOG_BYTES),
-            disk_full=self._admission.disk_full,
-            disk_exhausted=self._admission.disk_state >= EXHAUSTED,
-            disk_problem=self._admission.problem,
-            revision=machine.revision,
-            keys=machine.table.user_key_count,
-            databases=machine.table.keys_by_db,
-            database_limit=self._parameters.databases,
-            live_bytes=usage.bytes_by_db,
-            evictable_bytes=quotas.evictable_by_db,
-            garbage_bytes=usage.garbage_bytes,
-            quotas=quotas.settings,
-            full_scopes=tuple(quotas.full_scopes),
-            keys_evicted=quotas.evicted_by_db,
-            state_hash=machine.state_hash,
-            store_away=machine.checkpointer.store_away,
-            views_open=len(machine.scan_views),
-            time_known=self._time.known,
-            unix_ms=self._time.unix_ms,
-            time_offset_ms=self._time.offset_ms,
-            clock_skew_ms=self._time.skew_ms,
-            leases=leases.count,
-            keys_expiring=leases.expiring_key_count,
-            keys_expiring_by_db=leases.count_expiring_keys(),
-            keys_expired=machine.table.expired_count,
-            watchers=len(self._watches),
-            watchers_dropped=self._watches.dropped_count,
-            history_bytes=machine.table.history.nbytes,
-            history_disk_bytes=0 if history.files is None else history.files.nbytes,
-            oldest_revision=history.oldest,
-            proposals_pending=self._writes.pending + self._commands.pending,
-            proposals_failed=self._writes.failed,
-            refuses_writes=self._ingress.refuse_writes != Status.OK,
-            snapshots_installed=self._installer.count,
-            snapshot_bytes_sent=self._snapshots.sent_bytes,
-            snapshot_bytes_received=fetch.received_bytes,
-            fetch_progress={"bytes": here, "total_bytes": total} if fetch.active else None,
-            alarm=self._hash_checker.alarm,
-            refusal="" if raft.leader else self._members.refusal,
-            identity_warnings=tuple(self._members.identity_warnings),
-            fetch_problem=fetch.problem if fetch.active else "",
-            snapshot_attempts=fetch.attempts.count,
-            repeated_fetch_problem=fetch.attempts.problem,
-            one_way_links=self._one_way_links.problems(now),
-            readiness=self._readiness.check(),
-        )
+def measure_lags(raft: Raft) -> dict[str, int]:
+    """Return the number of committed entries that each member lacks. Only the leader can compute this.
 
-    def lags(self) -> dict[str, int]:
-        """Return the number of committed entries that each member lacks. Only the leader can compute this.
-
-        Other nodes learn two members' indexes at different moments, so the entries in between would look like lag.
-        """
-        raft = self._raft
-        if raft.role != LEADER:
-            return {}
-        behind = {member: max(0, raft.commit_index - progress.match) for member, progress in raft.progress.items()}
-        return {**behind, raft.node_id: raft.commit_index - raft.applied_index}
+    Other nodes learn two members' indexes at different moments, so the entries in between would look like lag.
+    """
+    if raft.role != LEADER:
+        return {}
+    behind = {member: max(0, raft.commit_index - progress.match) for member, progress in raft.progress.items()}
+    return {**behind, raft.node_id: raft.commit_index - raft.applied_index}

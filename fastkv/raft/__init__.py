@@ -71,7 +71,6 @@ from fastkv.raft.types import (
     LEADER,
     LEARNER,
     PRE_CANDIDATE,
-    InvariantViolation,
     Leadership,
     NotLeader,
     Overloaded,
@@ -79,6 +78,7 @@ from fastkv.raft.types import (
     RaftParameters,
     Transferring,
 )
+from fastkv.support.invariants import InvariantViolation
 
 __all__ = [
     "CANDIDATE",

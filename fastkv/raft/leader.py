@@ -9,8 +9,9 @@ from fastkv.raft import conf_change, leader_transfer, quorum, snapshots
 from fastkv.raft.leader_state import LeaderState
 from fastkv.raft.messages import APPEND, HEARTBEAT, READ_INDEX_REPLY, Message
 from fastkv.raft.progress import NEEDS_SNAPSHOT, PROBE, REPLICATE, Progress
-from fastkv.raft.types import LEADER, InvariantViolation
+from fastkv.raft.types import LEADER
 from fastkv.raft_log_types import Segment
+from fastkv.support.invariants import InvariantViolation
 
 if TYPE_CHECKING:
     from fastkv.raft.raft import Raft

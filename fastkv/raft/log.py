@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from fastkv._core.log.append_entries import fill
-from fastkv.raft.types import InvariantViolation, require
 from fastkv.raft_log_types import Segment
+from fastkv.support.invariants import InvariantViolation, require
 
 MAX_SEGMENTS_PER_MESSAGE: Final = 64
 """The maximum number of in-memory segments that one message takes."""
@@ -211,3 +211,15 @@ class RaftLog:
         for segment in self._segments[:kept]:
             self.nbytes_in_memory -= segment.nbytes
         del self._segments[:kept], self._firsts[:kept]
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check the indexes and, if `thorough`, every segment in memory."""
+        segments = self._segments
+        require(self.base_index <= self.durable_index <= self.last_index, "base <= durable <= last index")
+        require(self.base_term <= self.last_term, "terms never decrease")
+        in_memory_from = segments[0].first_index if segments else self.last_index + 1
+        require(in_memory_from <= self.durable_index + 1, "entries that are not durable are in memory")
+        require(not segments or segments[-1].last_index == self.last_index, "the last segment ends the log")
+        if thorough:
+            require(self._firsts == [each.first_index for each in segments], "each segment is indexed")
+            require(self.nbytes_in_memory == sum([each.nbytes for each in segments]), "the size is the segments' sum")

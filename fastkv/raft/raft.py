@@ -18,20 +18,10 @@ from fastkv.raft.log import RaftLog
 from fastkv.raft.membership import Change, Membership
 from fastkv.raft.messages import BUSY, Message
 from fastkv.raft.ready import ReadState, Ready
-from fastkv.raft.types import (
-    FOLLOWER,
-    LEADER,
-    LEARNER,
-    InvariantViolation,
-    Leadership,
-    NotLeader,
-    Overloaded,
-    RaftParameters,
-    Transferring,
-    require,
-)
+from fastkv.raft.types import FOLLOWER, LEADER, LEARNER, Leadership, NotLeader, Overloaded, RaftParameters, Transferring
 from fastkv.raft.unstable import UnstableWrites
 from fastkv.raft_log_types import HardState, Segment
+from fastkv.support.invariants import InvariantViolation, require
 
 if TYPE_CHECKING:
     from fastkv._core.log.entry import EntryBatch
@@ -329,7 +319,7 @@ class Raft:
 
     # -- output ------------------------------------------------------------------------------------------------------
 
-    def has_ready(self, applies: bool = True) -> bool:
+    def has_ready(self, *, applies: bool = True) -> bool:
         """Return whether `take_ready` would return any work."""
         ready, state = self.next_ready, self.leader_state
         return (
@@ -356,7 +346,7 @@ class Raft:
         messages, self.next_ready.send_now = self.next_ready.send_now, []
         return messages
 
-    def take_ready(self, applies: bool = True) -> Ready:
+    def take_ready(self, *, applies: bool = True) -> Ready:
         """Return the pending work. The caller must process all of it, in the order that `ready` specifies.
 
         Unless the caller `applies`, the committed entries are left for a later Ready.
@@ -399,6 +389,24 @@ class Raft:
         committed = self.log.entries_between(start, self.commit_index, nbytes, limits.max_append_entries)
         self._applying_index = committed[-1].last_index
         return committed
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check what is true between any two inputs. Unless `thorough`, skip the checks that visit every segment."""
+        log = self.log
+        require(self.applied_index <= self.commit_index <= log.last_index, "applied <= committed <= last index")
+        if not self.restoring:
+            require(log.base_index <= self.applied_index, "only applied entries are compacted")
+            require(self.applied_index <= self._applying_index <= self.commit_index, "only committed entries apply")
+        require(log.last_term <= self.term, "no entry is from a later term")
+        require(self.membership is self.history.newest, "the latest membership in the log is in effect")
+        require((self.role == LEADER) == (self.leader_state is not None), "exactly a leader has a leader's state")
+        require((self.role == LEADER) == (self.leader == self.node_id), "exactly a leader names itself")
+        if self.leader_state is not None:
+            require(self.vote == self.node_id, "a leader has voted for itself")
+            require(log.last_term == self.term, "a leader's log ends in its term")
+            for progress in self.leader_state.progress.values():
+                require(progress.match < progress.next <= log.last_index + 1, "match < next <= last index + 1")
+        log.check_invariants(thorough=thorough)
 
     # -- terms (thesis 3.3) ------------------------------------------------------------------------------------------
 

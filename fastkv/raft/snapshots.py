@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from fastkv.raft import follower
 from fastkv.raft.membership import Membership
 from fastkv.raft.messages import APPEND_REPLY, SNAPSHOT, Message
-from fastkv.raft.types import require
+from fastkv.support.invariants import require
 
 if TYPE_CHECKING:
     from fastkv.raft.raft import Raft

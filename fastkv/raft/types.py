@@ -30,16 +30,6 @@ class Overloaded(ProposalRefused):
     """The uncommitted entries would exceed `max_uncommitted_bytes`."""
 
 
-class InvariantViolation(AssertionError):
-    """A Raft invariant is violated, and the node must stop. Unlike `assert`, this is raised under `python -O` too."""
-
-
-def require(condition: bool, invariant: str) -> None:
-    """Raise InvariantViolation unless `condition` is true."""
-    if not condition:
-        raise InvariantViolation(invariant)
-
-
 class Leadership(NamedTuple):
     """This node's role and term, and the known leader ("" if there is none)."""
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from fastkv.raft.types import InvariantViolation
 from fastkv.raft_log_types import Segment
+from fastkv.support.invariants import InvariantViolation
 
 
 class _Write:

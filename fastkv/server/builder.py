@@ -18,12 +18,13 @@ from pathlib import Path
 from typing import Any
 
 from fastkv._core.clock import boot_time_ns
+from fastkv._core.debug import IS_DEBUG_BUILD
 from fastkv._core.limits import RequestLimits
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget, map_share_bytes
 from fastkv.kv.checkpointer import IN_FLIGHT_MARGIN_BYTES, CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node import Addresses, Node, NodeParameters, Transport
+from fastkv.node import Addresses, Host, Node, NodeParameters, Transport
 from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline import postgres
@@ -267,39 +268,34 @@ class NodeBuilder:
     def node(
         self,
         transport: Transport,
-        wake: Callable[[], None],
         *,
-        pump_now: Callable[[], None],
-        count_time: Callable[[], None],
+        run_soon: Callable[[], None],
+        run_now: Callable[[], None],
+        count_ticks: Callable[[], None],
         on_members: Callable[[Addresses], None],
         on_removed: Callable[[str], None],
         report: Callable[[], dict[str, Any]],
     ) -> Node:
-        """Create the node on a transport. See `Node` for the callbacks."""
+        """Create the node on a transport. See `Host` for the callbacks."""
         limits = self._config.limits
         raft = self._raft()
         check_version_supported(raft.membership, self._config.cluster.protocol_version, str(self._config.data_dir))
-        node = Node(
-            self._parameters(),
-            raft,
-            self.machine,
-            self.store,
-            self.log,
-            transport,
-            wake,
+        host = Host(
+            transport=transport,
+            run_soon=run_soon,
+            run_now=run_now,
+            count_ticks=count_ticks,
             clock=boot_time_ns,
             wall_ms=lambda: time.time_ns() // 1_000_000,
             lag_record=self.lag_file,
             disk=self.disk,
-            pump_now=pump_now,
-            count_time=count_time,
             on_members=on_members,
             on_removed=on_removed,
             on_bootstrap_rejected=self._directory.record_join,
             report=report,
-            value_limit_bytes=limits.value_bytes,
-            open_limit_bytes=self._config.raft.open_limit_bytes,
+            checks_every_event=IS_DEBUG_BUILD,
         )
+        node = Node(self._parameters(), raft, self.machine, self.store, self.log, host)
         node.ingress.session_limit = limits.sessions
         return node
 
@@ -316,6 +312,8 @@ class NodeBuilder:
             read_retry_ticks=self._ticks(raft.election_timeout_ms),
             status_ticks=self._ticks(500),
             status_expiry_ticks=self._ticks(1500),
+            value_limit_bytes=limits.value_bytes,
+            open_limit_bytes=raft.open_limit_bytes,
             waiting_limit_bytes=min(raft.max_uncommitted_bytes, max(2 * self.memory.queue_bytes, command_bytes)),
             recency_bytes=self.memory.recency_bytes,
             log_memory_bytes=raft.log_memory_bytes,

@@ -180,7 +180,7 @@ class Runtime:
             on_linked=self._on_linked,
             on_lost=self._on_lost,
             on_refused=self._on_refused,
-            on_down=lambda peer: self.node.peer_down(peer),
+            on_down=lambda peer: self.node.peers.down(peer),
             cluster_version=lambda: self.node.versions.in_log,
             encryption=encryption,
             busy_interval_ms=probe_interval_ms(config.raft),
@@ -191,15 +191,15 @@ class Runtime:
             self._tracing, transport = _traced(config, self.links)
         self.node = self._scheduler.node = parts.node(
             transport,
-            self._scheduler.wake,
-            pump_now=self._scheduler.pump_now,
-            count_time=self._scheduler.ticker.count,
+            run_soon=self._scheduler.run_soon,
+            run_now=self._scheduler.run_now,
+            count_ticks=self._scheduler.ticker.count,
             on_members=self._members_changed,
             on_removed=self._removed,
             report=self._report,
         )
         self.node.pace_large_reads(self._client_memory.admit_reply)
-        self.links.set_peers(self.node.addresses)
+        self.links.set_peers(self.node.peers.addresses)
         self._disk.on_measured = partial(self._post, self.node.disk_measured)
         self._reclaimer = Reclaimer(
             self.node, self.machine, self.store, self.log, automatic=config.storage.auto_defrag, on_fatal=self._abort
@@ -351,7 +351,7 @@ class Runtime:
         if sum(self.links.linked(peer) for peer in peers) >= (len(peers) + 1) // 2:
             self._bootstrapping = False
             if node.term == 0:
-                self.node.campaign()
+                self.node.peers.campaign()
 
     def _log_auth_mode(self) -> None:
         if self.service.auth_enabled:
@@ -412,7 +412,7 @@ class Runtime:
         os._exit(EXIT_FAILED if refused else EXIT_BROKEN)
 
     def _post(self, callback: Callable[..., object], *arguments: object) -> None:
-        """Run a thread's callback on the event loop. An exception stops the node, as in `Node.pump`."""
+        """Run a thread's callback on the event loop. An exception stops the node, as in `Node.run_iteration`."""
 
         def call() -> None:
             if self._scheduler.closed:
@@ -427,7 +427,7 @@ class Runtime:
     # -- link and node callbacks ---------------------------------------------------------------------------------------
 
     def _on_linked(self, peer: str, disk: int) -> bool:
-        if not self.node.peer_linked(peer, disk):
+        if not self.node.peers.linked(peer, disk):
             return False
         self._loop.call_soon(self._bootstrap_if_linked)     # the link is ready only after this returns
         self._loop.call_soon(self.service.link_changed, peer)
@@ -435,12 +435,12 @@ class Runtime:
 
     def _on_refused(self, peer: str, status: int, text: str) -> None:
         try:
-            self.node.refused_by(peer, status, text)
+            self.node.peers.refused_by(peer, status, text)
         except Exception as error:
             self._abort(error)
 
     def _on_lost(self, peer: str) -> None:
-        self.node.peer_lost(peer)
+        self.node.peers.lost(peer)
         self.service.link_changed(peer)
         self.redis.failover.check_soon()
 

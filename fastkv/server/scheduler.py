@@ -21,7 +21,7 @@ CPU_SAMPLE_ITERATIONS: Final = 128
 
 
 class Scheduler:
-    """Runs `node`, which is assigned after construction because the node needs `wake`.
+    """Runs `node`, which is assigned after construction because the node needs `run_soon`.
 
     `on_leadership` and `on_alarm` are called after an iteration that changed the leadership or the alarm. `on_fatal`
     receives any exception from the node, and does not return.
@@ -58,9 +58,10 @@ class Scheduler:
         self._idle: asyncio.Future[None] | None = None
 
     def start(self) -> None:
-        """Start watching for durable log writes, and start the ticker."""
+        """Start watching for durable log writes, and run the node."""
         self._loop.add_reader(self._log.fileno(), self._on_durable)
         self.ticker.start()
+        self.run_soon()     # the log may have committed entries to apply
 
     def close(self) -> None:
         """Stop running the node."""
@@ -68,14 +69,14 @@ class Scheduler:
         self._loop.remove_reader(self._log.fileno())
         self.closed = True
 
-    def wake(self) -> None:
-        """Schedule `Node.pump` to run after the event loop has read all available input."""
+    def run_soon(self) -> None:
+        """Schedule `Node.run_iteration` to run after the event loop has read all available input."""
         if not self._scheduled:
             self._scheduled = True
             self._call_soon(self._iteration)
 
-    def pump_now(self) -> None:
-        """Run `Node.pump` without waiting for further input, unless it is already scheduled."""
+    def run_now(self) -> None:
+        """Run `Node.run_iteration` without waiting for further input, unless it is already scheduled."""
         if not self._scheduled:
             self._scheduled = True
             self._run_iteration()
@@ -83,7 +84,7 @@ class Scheduler:
     def until_idle(self) -> asyncio.Future[None]:
         """Return a future that resolves once the node has no pending requests."""
         self._idle = self._loop.create_future()
-        self.wake()
+        self.run_soon()
         return self._idle
 
     def offer_to_archive(self) -> None:
@@ -101,7 +102,7 @@ class Scheduler:
         if self._iterations % CPU_SAMPLE_ITERATIONS == 0:
             node.set_contended(self._cpu_pressure.was_contended(self._loop.time()))
         try:
-            node.pump()
+            node.run_iteration()
         except Exception as error:
             self._on_fatal(error)
         self.ticker.reschedule()

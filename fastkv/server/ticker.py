@@ -64,7 +64,8 @@ class Ticker:
         """The loop time up to which ticks have been counted."""
         self._sleep_ticks = 1
         """The number of ticks for which the timer was set."""
-        self._due = 0.0
+        self.due = 0.0
+        """The loop time for which the timer was set."""
         self._timer: Timer | None = None
 
     def start(self) -> None:
@@ -86,7 +87,7 @@ class Ticker:
         """Shorten the current sleep if an event has given the node earlier work."""
         if self._sleep_ticks > 1:
             ticks = self._idle_ticks()
-            if self._counted + ticks * self._tick_s < self._due:
+            if self._counted + ticks * self._tick_s < self.due:
                 self.stop()
                 self._set_timer(ticks)
 
@@ -100,12 +101,12 @@ class Ticker:
             self._on_ticks(max(slept, min(passed, self._max_catch_up)))
 
     def _has_paused(self) -> bool:
-        return self._time() - self._due >= PAUSE_TICKS * self._tick_s
+        return self._time() - self.due >= PAUSE_TICKS * self._tick_s
 
     def _set_timer(self, ticks: int) -> None:
         self._sleep_ticks = ticks
-        self._due = self._counted + ticks * self._tick_s
-        periods = math.ceil((self._due - self._time()) / TIMER_S - 1e-6)     # round 5.0000001 ms to 5
+        self.due = self._counted + ticks * self._tick_s
+        periods = math.ceil((self.due - self._time()) / TIMER_S - 1e-6)     # round 5.0000001 ms to 5
         self._timer = self._loop.call_later(max(periods, 1) * TIMER_S, self._on_timer)
 
     def _on_timer(self) -> None:

@@ -93,7 +93,9 @@ class NodeService:
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
         self.peers = PeerRequests(links, node.ingress.request_wake)
-        self.gaps = MessageGaps(config.node_id, lambda: node.addresses, links, self.peers, node.ingress.request_wake)
+        self.gaps = MessageGaps(
+            config.node_id, lambda: node.peers.addresses, links, self.peers, node.ingress.request_wake
+        )
         node.commands.on_entries_skipped = lambda: self.gaps.on_gap("a snapshot has skipped scripts' messages", 0)
         self.held_messages = HeldMessages(
             lambda deliver: (encoded.confirm_permissions if self.auth_enabled else encoded.confirm)(deliver),
@@ -116,7 +118,7 @@ class NodeService:
         self.shards = ShardService(config, node, encoded, self.commands, self.peers.spawn, connect, self._on_relayed)
         self.shards.on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
         self.backup_reports = BackupReports(directory)
-        node.admin_handlers["backup_claim"] = self.backup_reports.claim
+        node.add_admin_handler("backup_claim", self.backup_reports.claim)
         self.cross_shard = CrossShardService(config, self.kv, self.shards, forwarder, self.authenticator)
         self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 
@@ -182,7 +184,7 @@ class NodeService:
             skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
             self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
         else:
-            skipped = list(self._node.addresses)
+            skipped = list(self._node.peers.addresses)
         if sharded or channel not in self.internal_channels:
             self.gaps.note_published(skipped)
 

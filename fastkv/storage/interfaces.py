@@ -84,6 +84,9 @@ class LogStore(Protocol):
     def poll(self, ticks: int = 1) -> None:
         """Run periodic maintenance after `ticks` ticks, such as retrying on a disk that was full."""
 
+    def check_invariants(self) -> None:
+        """Raise AssertionError if the log's own records contradict each other."""
+
     def close(self) -> None:
         """Make everything durable, and close the files."""
 

@@ -197,8 +197,8 @@ class InProcessNode(Node):
 
         def skip() -> None:
             self._skipped_ns += round(seconds * 1e9)
-            self.runtime.node._long_work._ticked_ns = self._clock_ns()      # after a stall, leases would get grace
-            self.runtime._scheduler.wake()
+            self.runtime.node.parts.long_work._ticked_ns = self._clock_ns()      # after a stall, leases would get grace
+            self.runtime._scheduler.run_soon()
 
         self.call(skip)
 
@@ -222,7 +222,7 @@ class InProcessNode(Node):
         def hold() -> None:
             assert log.wait(log._ticket, TIMEOUT_S)
             log._writer = _HeldWriter(writer, log._ticket)
-            self.runtime._scheduler.wake()
+            self.runtime._scheduler.run_soon()
 
         self.call(hold)
         try:
@@ -230,7 +230,7 @@ class InProcessNode(Node):
         finally:
             log._writer = writer
             if not self.loop.is_closed():
-                self.call(self.runtime._scheduler.wake)
+                self.call(self.runtime._scheduler.run_soon)
 
     @contextmanager
     def paused(self) -> Iterator[None]:

@@ -48,11 +48,11 @@ def node(tmp_path, monkeypatch):
 
 
 def finish(node, start):
-    """Call `start(done, fail)`, and pump until it is done."""
+    """Call `start(done, fail)`, and iterate until it is done."""
     results = []
     start(lambda *result: results.append(result), pytest.fail)
     while not results:
-        node.pump()
+        node.run_iteration()
     return results[0]
 
 
@@ -144,7 +144,7 @@ def test_watches_from_many_revisions_share_one_pass_over_the_files(node):
     starts = random.Random(3).sample(range(newest), 50)
     registry, received = open_watches(node, starts)
     while any(calls[-1][1] < newest for calls in received):
-        node.pump(registry)
+        node.run_iteration(registry)
     for start, calls in zip(starts, received, strict=True):
         revisions = [event.revision for _, _, events in calls for event in decode_events(events)]
         assert revisions == list(range(start + 1, newest + 1))
@@ -155,9 +155,9 @@ def test_a_watch_of_a_quiet_key_reads_no_file(node):
     key, record = node.states[node.machine.revision][0]
     loads = count_loads(node)
     registry, (calls,) = open_watches(node, [int.from_bytes(record[:8], "little")], WatchFilter(key))
-    node.pump(registry)
+    node.run_iteration(registry)
     node.apply(put(key, b"new"))
-    node.pump(registry)
+    node.run_iteration(registry)
     assert [event.revision for _, _, events in calls for event in decode_events(events)] == [node.machine.revision]
     assert not loads
 
@@ -168,10 +168,10 @@ def test_readers_wait_for_changes_that_may_still_arrive_and_then_fail(node):
     registry, (calls,) = open_watches(node, [5])
     view, resumed = RangeView(node.machine.table, b"a", b"z", 5), []
     node.history.collect(view, lambda: resumed.append(True), pytest.fail)
-    node.pump(registry)
+    node.run_iteration(registry)
     assert (calls, resumed) == ([(Status.OK, 5, b"")], [])
     node.history.is_filling = False
-    node.pump(registry)
+    node.run_iteration(registry)
     assert (calls[-1], resumed) == ((Status.COMPACTED, node.machine.revision, b""), [True])
     with pytest.raises(Compacted):
         node.history.catch_up(view)

@@ -65,7 +65,8 @@ def test_it_waits_for_the_disk_without_blocking():
     cold.store.get = lambda key: (key in cold.store._fetched or read_at_once.append(key), get(key))[1]
     outcome = submit(cold.machine, steps)
     while not outcome:
-        assert cold.machine.long_reads.advance() != bool(cold.store.jobs)
+        cold.machine.long_reads.advance()
+        assert cold.machine.long_reads.can_advance == bool(len(cold.machine.long_reads) and not cold.store.jobs)
         while cold.store.jobs:
             cold.store.step()
     assert (outcome, read_at_once) == ([expected], [])

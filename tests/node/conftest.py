@@ -18,8 +18,8 @@ from fastkv._core.state.apply import SLICE_WORK
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
-from fastkv.node import Node, NodeParameters
-from fastkv.node.interfaces import Addresses
+from fastkv.node import Host, Node, NodeParameters
+from fastkv.node.interfaces import Addresses, MemoryLagRecord
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
 from fastkv.version import PROTOCOL_VERSION
@@ -98,6 +98,7 @@ class Bench:
         slice_work: int = SLICE_WORK,
         history_bytes: int = 64 << 20,
         own_limits: RequestLimits | None = None,
+        checks_every_event: bool = True,
         **checkpoints: int,
     ) -> None:
         self.wire = Wire()
@@ -139,6 +140,8 @@ class Bench:
             status_ticks=10,
             status_expiry_ticks=30,
             member_update_ticks=member_update_ticks,
+            value_limit_bytes=value_limit_bytes,
+            open_limit_bytes=open_limit_bytes,
             waiting_limit_bytes=4096,
             client_reply_bytes=client_reply_bytes,
             log_memory_bytes=1 << 20,
@@ -156,21 +159,22 @@ class Bench:
         self.addresses: Addresses = {}
         self.removed: list[str] = []
         self.wakes = 0
-        self.node = Node(
-            parameters,
-            raft,
-            self.machine,
-            self.store,
-            self.log,
-            self.wire,
-            self._woken,
+        host = Host(
+            transport=self.wire,
+            run_soon=self._woken,
+            run_now=self._woken,
+            count_ticks=lambda: None,
             clock=lambda: self.clock_ns,
             wall_ms=lambda: self.wall_ms,
+            lag_record=MemoryLagRecord(),
+            disk=None,
             on_members=self._members,
             on_removed=self.removed.append,
-            value_limit_bytes=value_limit_bytes,
-            open_limit_bytes=open_limit_bytes,
+            on_bootstrap_rejected=lambda: None,
+            report=dict,
+            checks_every_event=checks_every_event,
         )
+        self.node = Node(parameters, raft, self.machine, self.store, self.log, host)
         self.sink = CallbackSink(self.node.outbox, self._failed)
 
     def _woken(self) -> None:
@@ -189,18 +193,18 @@ class Bench:
         self.log.complete(self.log.submitted_ticket)
         if self.log.take_signal():
             self.node.durable()
-        self.node.pump()
+        self.node.run_iteration()
 
     def ticks(self, count: int) -> None:
         for _ in range(count):
             self.node.tick()
-            self.node.pump()
+            self.node.run_iteration()
 
     def receive(self, message: Message) -> None:
         """Deliver a Raft message through its wire encoding."""
         for opcode, _, code, request_id, body in FrameReader(1 << 26).feed(encode_message(message)):
-            self.node.peer_frame(message.frm, opcode, code, request_id, body, is_alone=True)
-        self.node.pump()
+            self.node.peers.handle_frame(message.frm, opcode, code, request_id, body, is_alone=True)
+        self.node.run_iteration()
 
     def ask(self, opcode: int, body: bytes) -> list[Answer]:
         """Submit a request. Return a list to which the response will be appended."""
@@ -224,7 +228,7 @@ class Bench:
     def lead(self, *, acknowledged: bool = True) -> None:
         """Become leader of term 1 with node-2's vote, and by default have all followers acknowledge the no-op."""
         self.node.raft.campaign()
-        self.node.pump()
+        self.node.run_iteration()
         if self.node.raft.peers:
             self.receive(Message(PRE_VOTE_REPLY, "node-2", "node-1", 1))
             self.sync()

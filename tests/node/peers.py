@@ -8,6 +8,7 @@ import orjson
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
 from fastkv.raft import Message
+from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.messages import APPEND, APPEND_REPLY
 from fastkv.wire.peer import encode_forward
 from tests.kv.machine import segment
@@ -20,7 +21,13 @@ STATUS: dict[str, Any] = {
 
 def receive_status(bench: Bench, node_id: str, **said: object) -> None:
     """A node tells what it is; one of the former release says nothing of versions."""
-    bench.node.peer_frame(node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
+    bench.node.peers.handle_frame(node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
+
+
+def set_membership(raft, membership) -> None:
+    """Replace the latest membership, without an entry."""
+    raft.history = MembershipHistory(raft.history.index, membership)
+    raft.membership = membership
 
 
 def acknowledge(bench: Bench) -> None:
@@ -35,7 +42,7 @@ def change_rules(bench: Bench, **change: object) -> list[int]:
     outcome: list[int] = []
     asked = {"do": "rules", **(change or {"set": "user", "name": "root", "roles": ["admin"]})}
     bench.node.admin(asked, lambda status, _: outcome.append(status))
-    bench.node.pump()
+    bench.node.run_iteration()
     return outcome
 
 
@@ -49,5 +56,5 @@ def append(bench: Bench, *entries: tuple[int, bytes], commit: int = 0) -> None:
 def forward(bench: Bench, *entries: tuple[int, bytes], stamp: int = 0) -> None:
     """Deliver a batch that node-3 forwards with the ID 9."""
     body = encode_forward(9, segment(1, *entries).batch)[FRAME_HEADER_BYTES:]
-    bench.node.peer_frame("node-3", Opcode.FORWARD, stamp, 9, body)
-    bench.node.pump()
+    bench.node.peers.handle_frame("node-3", Opcode.FORWARD, stamp, 9, body)
+    bench.node.run_iteration()

@@ -20,7 +20,7 @@ def put(bench: Bench, ttl_ms: int) -> list[Answer]:
 def settled_alone(version=PROTOCOL_VERSION, **more):
     """A single node that speaks this version, and knows the time."""
     alone = Bench(("node-1",), protocol_version=version, **more)
-    alone.node.campaign()
+    alone.node.peers.campaign()
     for _ in range(15):
         alone.ticks(1)
         alone.sync()

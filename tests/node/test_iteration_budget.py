@@ -48,7 +48,7 @@ def test_a_leader_sends_a_backlog_in_parts_and_continues_by_itself() -> None:
     iterations = 0
     while sent["node-2"] < ENTRIES // 2:
         wakes = bench.wakes
-        bench.node.pump()
+        bench.node.run_iteration()
         entries = Counter({"node-2": 0, "node-3": 0})
         for message in bench.wire.messages():
             entries[message.to] += sum(segment.batch.count for segment in message.segments)
@@ -71,7 +71,7 @@ def with_large_values(count: int, **options: int) -> Bench:
         bench.sync()
     for number in range(count):
         answers = bench.put(b"%d" % number, bytes(1 << 20))
-        bench.node.pump()
+        bench.node.run_iteration()
         bench.sync()
         assert answers[0][0] == Status.OK
         checkpoint(bench)
@@ -91,7 +91,7 @@ def append_to(bench: Bench, key: bytes) -> list:
 def test_small_entries_on_large_values_are_applied_in_slices() -> None:
     bench = with_large_values(1, slice_work=4 << 20, history_bytes=4 << 20, memtable_bytes=1 << 28)
     answers = [append_to(bench, b"0") for _ in range(60)]
-    bench.node.pump()
+    bench.node.run_iteration()
     while not answers[-1]:
         before, wakes = bench.machine.applied_index, bench.wakes
         bench.sync()
@@ -135,33 +135,33 @@ def test_long_read_only_transactions_are_served_in_slices() -> None:
     while served < len(answers):
         if served:
             bench.store.jobs.pop()()        # the empty fetch after which deferred reads continue
-        bench.node.pump()
+        bench.node.run_iteration()
         before, served = served, sum(map(len, answers))
         assert 0 < served - before <= 2
     assert {answer[0] for (answer,) in answers} == {Status.OK}
 
 
-@pytest.mark.parametrize(("pumps", "expected"), [(0, [1, 2, 3, 4, 5, 6]), (2, [0, 0, 3, 3, 3, 6])])
-def test_maintenance_runs_less_often_under_load(pumps: int, expected: list[int]) -> None:
+@pytest.mark.parametrize(("iterations", "expected"), [(0, [1, 2, 3, 4, 5, 6]), (2, [0, 0, 3, 3, 3, 6])])
+def test_maintenance_runs_less_often_under_load(iterations: int, expected: list[int]) -> None:
     bench = Bench(("node-1",), loaded_ticks=3)
     history, maintained = bench.machine.table.history, []
     for _ in expected:
-        for _ in range(pumps):
-            bench.node.pump()
+        for _ in range(iterations):
+            bench.node.run_iteration()
         bench.node.tick()
         maintained.append(history.now)
     assert maintained == expected
 
 
-def test_a_node_that_applies_entries_in_every_tick_is_under_load_although_it_pumps_only_once() -> None:
+def test_a_node_that_applies_entries_in_every_tick_is_under_load_although_it_runs_only_once() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), loaded_ticks=3)
     bench.follow()
     history, maintained = bench.machine.table.history, []
     before = history.now
     for index in range(6):
-        bench.node.idle.pumps = 0
+        bench.node.idle.iterations = 0
         append(bench, put(b"k", VALUE), commit=index + 1)
-        assert (bench.node.idle.pumps, bench.machine.applied_index) == (1, index + 1)
+        assert (bench.node.idle.iterations, bench.machine.applied_index) == (1, index + 1)
         bench.node.tick()
         maintained.append(history.now - before)
     assert maintained == [0, 0, 3, 3, 3, 6]

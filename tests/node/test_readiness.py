@@ -26,7 +26,7 @@ def wait(bench: Bench, seconds: float) -> None:
     for _ in range(round(seconds / 0.05)):
         bench.clock_ns += 50_000_000
         bench.node.tick(10)
-        bench.node.pump()
+        bench.node.run_iteration()
 
 
 def beat(bench: Bench, *, commit: int, match: int, seconds: float = 0.05, long_work: bool = False) -> None:
@@ -129,7 +129,7 @@ def test_a_full_memtable_fails_the_check_only_if_no_checkpoint_finishes() -> Non
     bench.lead()
     wait(bench, 0.5)        # starts a checkpoint that never finishes
     bench.put(b"k")
-    bench.node.pump()
+    bench.node.run_iteration()
     bench.sync()
     assert bench.machine.checkpointer.over_limit
     assert not failed(bench)
@@ -144,5 +144,5 @@ def test_a_round_from_before_a_fetch_does_not_make_a_node_ready(three: Bench) ->
     assert "caught_up" in failed(three)
     three.receive(Message(SNAPSHOT, "node-2", "node-1", 1, index=30, log_term=1))
     beat(three, commit=50, match=1)
-    three.node._fetch.cancel()
+    three.node.parts.fetch.cancel()
     assert "caught_up" in failed(three)

@@ -17,7 +17,7 @@ from tests.node.single import age_ms
 
 def write(bench: Bench, key: bytes, value: bytes) -> None:
     bench.put(key, value)
-    bench.node.pump()
+    bench.node.run_iteration()
     bench.sync()
 
 
@@ -25,7 +25,7 @@ def test_a_single_node_reads_immediately(single: Bench) -> None:
     single.lead()
     write(single, b"a", b"1")
     answer, missing = single.get(b"a"), single.get(b"b")
-    single.node.pump()
+    single.node.run_iteration()
     assert answer == [(Status.OK, 0, 0, RECORD.pack(1, 1, 1, 0) + b"1")]
     assert missing == [(Status.KEY_NOT_FOUND, 0, 0, b"")]
 
@@ -37,7 +37,7 @@ def heartbeats(bench: Bench) -> list[Message]:
 def test_a_leader_confirms_the_reads_of_an_iteration_with_one_round(three: Bench) -> None:
     three.lead()
     answers = [three.get(b"a") for _ in range(10)]
-    three.node.pump()
+    three.node.run_iteration()
     sent = heartbeats(three)
     assert sorted(message.to for message in sent) == ["node-2", "node-3"]
     assert answers == [[] for _ in range(10)]
@@ -48,10 +48,10 @@ def test_a_leader_confirms_the_reads_of_an_iteration_with_one_round(three: Bench
 def test_a_read_that_comes_during_a_round_waits_for_the_next(three: Bench) -> None:
     three.lead()
     first = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     (round_one, _) = heartbeats(three)
     second = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     assert heartbeats(three) == []
     three.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_one.context))
     assert len(first) == 1
@@ -64,7 +64,7 @@ def test_a_read_that_comes_during_a_round_waits_for_the_next(three: Bench) -> No
 
 def test_a_read_index_request_of_an_unverified_member_confirms_nothing(three: Bench) -> None:
     three.lead()
-    three.node._members.unverified_ids = {"node-2"}
+    three.node.parts.members.unverified_ids = {"node-2"}
     three.receive(Message(READ_INDEX, "node-2", "node-1", 1, context=7))
     assert {message.kind for message in three.wire.messages()} == {HEARTBEAT}
 
@@ -72,7 +72,7 @@ def test_a_read_index_request_of_an_unverified_member_confirms_nothing(three: Be
 def test_a_follower_asks_the_leader_and_waits_until_it_has_applied(three: Bench) -> None:
     three.follow()
     answer = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     (question,) = three.wire.messages()
     assert (question.kind, question.to) == (READ_INDEX, "node-2")
     three.receive(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=1, commit=1, context=question.context))
@@ -98,7 +98,7 @@ def confirm(bench: Bench, question: Message) -> None:
 def test_a_lost_read_index_request_is_retried_under_a_fresh_context(three: Bench) -> None:
     three.follow()
     answer = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     lost, again = questions(three, 25)
     assert again.context > lost.context
     confirm(three, again)
@@ -108,7 +108,7 @@ def test_a_lost_read_index_request_is_retried_under_a_fresh_context(three: Bench
 def test_a_reply_slower_than_the_retry_interval_completes_the_read(three: Bench) -> None:
     three.follow()
     answer = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     first, *others = questions(three, 80)
     assert len(others) >= 3
     assert answer == []
@@ -122,12 +122,12 @@ def test_a_reply_slower_than_the_retry_interval_completes_the_read(three: Bench)
 def test_a_reply_to_an_earlier_request_serves_no_later_read(three: Bench) -> None:
     three.follow()
     first = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     asked = questions(three, 45)
     confirm(three, asked[0])
     assert len(first) == 1
     later = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     (question,) = questions(three, 1)
     for late in asked[1:]:
         confirm(three, late)
@@ -139,7 +139,7 @@ def test_a_reply_to_an_earlier_request_serves_no_later_read(three: Bench) -> Non
 def test_a_leader_with_equally_slow_followers_completes_its_reads(three: Bench) -> None:
     three.lead()
     answer = three.get(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     rounds: list[Message] = []
     for _ in range(60):
         rounds += heartbeats(three)
@@ -171,7 +171,7 @@ def test_a_stale_read_is_answered_immediately_with_its_age(three: Bench) -> None
     three.ticks(10)
     assert age_ms(three) == 50
     three.follow()
-    three.node.pump()
+    three.node.run_iteration()
     assert age_ms(three) == 0
 
 
@@ -183,7 +183,7 @@ def test_the_age_includes_a_pause_before_and_after_the_node_has_run(three: Bench
     three.ticks(1)
     assert age_ms(three) == 3_600_000
     three.follow()                              # so has this one, which is read only after the node's timer
-    three.node.pump()
+    three.node.run_iteration()
     assert age_ms(three) == 3_600_000
     three.clock_ns += 25_000_000
     three.ticks(5)
@@ -207,11 +207,11 @@ def test_the_age_of_a_leader_that_slept_is_that_of_its_last_quorum_contact() -> 
     context = max(message.context for message in heartbeats(bench))
     bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context, hint_index=80_000_000))
     bench.clock_ns += 70_000_000
-    bench.node.pump()
+    bench.node.run_iteration()
     assert age_ms(bench) == 0, "nobody else can lead"
     bench.clock_ns += 3_600_000_000_000
     assert age_ms(bench) == 3_600_000
-    bench.node.pump()
+    bench.node.run_iteration()
     assert age_ms(bench) == 3_600_000
 
 
@@ -252,7 +252,7 @@ def test_peer_statuses_are_exchanged_and_expire(three: Bench) -> None:
     assert (said["role"], said["term"]) == (0, 0)
     assert three.node.status().peers.get("node-2") is None
     body = orjson.dumps({**said, "role": 3, "term": 4})
-    three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
+    three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
     status = three.node.status().peers.get("node-2")
     assert status is not None
     assert (status.role, status.term) == (3, 4)
@@ -263,10 +263,10 @@ def test_peer_statuses_are_exchanged_and_expire(three: Bench) -> None:
 @pytest.mark.parametrize("body", [b"", b"[]", b"{", b'{"role": "x"}', b"\xff"])
 def test_an_invalid_status_is_rejected(three: Bench, body: bytes) -> None:
     with pytest.raises(ValueError, match="status"):
-        three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
+        three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
 
 
 @pytest.mark.parametrize("opcode", [Opcode.GET, Opcode.HELLO, 0x7F])
 def test_a_peer_cannot_send_client_requests(three: Bench, opcode: int) -> None:
     with pytest.raises(ValueError, match="opcode"):
-        three.node.peer_frame("node-2", opcode, 0, 0, b"")
+        three.node.peers.handle_frame("node-2", opcode, 0, 0, b"")

@@ -10,7 +10,7 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.node.node import MAX_UNAPPLIED_BYTES
+from fastkv.node.replication.lazy_apply import MAX_LAZY_BYTES
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, TRANSFERRED, VOTE, VOTE_REPLY
@@ -31,26 +31,26 @@ def append(index, *, term=1, log_term=1, commit=None, value=b"v"):
     )  # fmt: skip
 
 
-def pump_if_woken(bench):
+def run_if_woken(bench):
     was_woken = bench.wakes > 0
     while bench.wakes:
         bench.wakes = 0
-        bench.node.pump()
+        bench.node.run_iteration()
     return was_woken
 
 
 def deliver(bench, message, *, is_alone=True):
-    """Deliver a message, and return whether it caused a pump."""
+    """Deliver a message, and return whether it caused an iteration."""
     ((opcode, _, code, request_id, body),) = FrameReader(1 << 26).feed(encode_message(message))
-    bench.node.peer_frame(message.frm, opcode, code, request_id, body, is_alone)
-    return pump_if_woken(bench)
+    bench.node.peers.handle_frame(message.frm, opcode, code, request_id, body, is_alone)
+    return run_if_woken(bench)
 
 
 def sync(bench):
     bench.log.complete(bench.log.submitted_ticket)
     if bench.log.take_signal():
         bench.node.durable()
-    return pump_if_woken(bench)
+    return run_if_woken(bench)
 
 
 def new_follower():
@@ -60,7 +60,7 @@ def new_follower():
     return bench
 
 
-def test_a_follower_persists_without_a_pump_and_applies_at_the_heartbeat():
+def test_a_follower_persists_without_an_iteration_and_applies_at_the_heartbeat():
     bench = new_follower()
     for index in range(1, 6):
         assert not deliver(bench, append(index))
@@ -84,7 +84,7 @@ def test_a_backlog_is_applied_in_one_step_unless_an_entry_can_pause(last, steps)
 
 
 def test_the_unapplied_entries_are_bounded():
-    bench, value = new_follower(), bytes(MAX_UNAPPLIED_BYTES // 3)
+    bench, value = new_follower(), bytes(MAX_LAZY_BYTES // 3)
     assert [deliver(bench, append(index, value=value)) for index in range(1, 7)] == [False, False, True] * 2
 
 
@@ -101,7 +101,7 @@ def test_the_unapplied_entries_are_bounded():
 def test_entries_are_applied_immediately_for_a_client(start):
     bench = new_follower()
     start(bench)
-    pump_if_woken(bench)
+    run_if_woken(bench)
     for index in range(1, 4):
         deliver(bench, append(index))
         assert bench.node.applied_index == index - 1
@@ -110,13 +110,13 @@ def test_entries_are_applied_immediately_for_a_client(start):
 def test_the_age_of_a_stale_read_includes_the_unapplied_entries():
     bench = new_follower()
     bench.ticks(1)
-    pump_if_woken(bench)
+    run_if_woken(bench)
     bench.clock_ns = 20_000_000
     assert not deliver(bench, append(1, commit=1))
     assert bench.node.ingress.age_measured_ns == 0
 
 
-def test_a_vote_considers_the_entries_that_no_pump_has_seen():
+def test_a_vote_considers_the_entries_that_no_iteration_has_seen():
     bench = new_follower()
     assert not deliver(bench, append(1))
     deliver(bench, Message(VOTE, "node-3", "node-1", 2, context=TRANSFERRED))
@@ -157,7 +157,7 @@ def test_an_idle_node_refuses_requests_as_soon_as_it_finds_that_it_has_diverged(
     node = three.node
     deliver(three, append(1))
     for node_id, state_hash in ("node-1", 1), ("node-2", 2), ("node-3", 2):
-        node._hash_checker.record(node_id, [(1000, state_hash)])
+        node.parts.hash_checker.record(node_id, [(1000, state_hash)])
     while not node.alarm:
         node.tick(1)
     assert node.ingress.refuse_reads == node.ingress.refuse_writes == Status.CORRUPT_STATE

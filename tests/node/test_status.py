@@ -13,7 +13,7 @@ from tests.node.conftest import Bench
 def test_a_leader_reports_lagging_followers(three: Bench) -> None:
     three.lead()
     answers = three.put(b"k")
-    three.node.pump()
+    three.node.run_iteration()
     three.sync()
     three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
     assert len(answers) == 1
@@ -56,7 +56,7 @@ def test_status_shows_expiring_keys_watches_and_the_oldest_revision() -> None:
 
     def write(opcode: int, key: bytes, argument: bytes, lease: int | None = None) -> bytes:
         answers = bench.ask(opcode, write_step(opcode, key, argument, lease).body)
-        bench.node.pump()
+        bench.node.run_iteration()
         bench.sync()
         ((status, _, _, answer),) = answers
         assert status == Status.OK

@@ -13,6 +13,6 @@ TIMEOUT_TICKS = 10
 
 def parameters() -> NodeParameters:
     return replace(
-        Bench(("node-1",)).node.parameters,
+        Bench(("node-1",)).node.parts.parameters,
         snapshot_chunk_bytes=CHUNK_BYTES, snapshot_window_bytes=3 * CHUNK_BYTES, snapshot_timeout_ticks=TIMEOUT_TICKS,
     )  # fmt: skip

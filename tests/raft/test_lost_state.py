@@ -17,8 +17,8 @@ from fastkv.raft.messages import (
     VOTE,
     VOTE_REPLY,
 )
-from fastkv.raft.types import InvariantViolation
 from fastkv.raft_log_types import HardState
+from fastkv.support.invariants import InvariantViolation
 from tests.raft.harness import Disk, members
 from tests.raft.single_node import entry
 

@@ -8,14 +8,14 @@ from pathlib import Path
 from tests.framework.in_process import serving_node
 
 
-def test_no_pump_reaches_a_closed_log(tmp_path: Path) -> None:
+def test_no_iteration_reaches_a_closed_log(tmp_path: Path) -> None:
     async def live() -> None:
         async with serving_node(tmp_path) as served:
             served.runtime.stop()
         node = served.runtime.node
-        pumps = node.idle.pumps
-        node.campaign()
+        iterations = node.idle.iterations
+        node.peers.campaign()
         await asyncio.sleep(0)      # resumes after the callbacks that are already scheduled
-        assert node.idle.pumps == pumps
+        assert node.idle.iterations == iterations
 
     asyncio.run(live())

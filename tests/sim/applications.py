@@ -152,6 +152,7 @@ class Application:
             return Call("FLUSHDB", ttl_ms=0)
         if key[0] == "x":
             steps = f"XGROUP CREATE {key} g 0 MKSTREAM", f"XADD {key} 1-* f v", f"XREADGROUP GROUP g c STREAMS {key} >"
+            steps += (f"XREADGROUP GROUP g c BLOCK {ttl_ms // 10 + 1} STREAMS {key} >",)
             claim, acknowledge = f"XAUTOCLAIM {key} g {value} 0 0", f"XACK {key} g 1-{rng.randint(0, 3)}"
             return Call(rng.choice((*steps, *steps, claim, acknowledge)), object, key)
         if key[0] != "h":

@@ -144,25 +144,25 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(Raft, "send_once_durable", Raft.send)
 
 
-@bug("ack-before-sync-without-pump", "a follower that skips the pump acknowledges before the sync", watchers=0)
+@bug("lazy-ack-before-sync", "a follower that applies lazily acknowledges before the sync", watchers=0)
 def _() -> AbstractContextManager[Any]:
-    persist = Node._persist_without_pump
+    persist = Node._persist_lazily
 
     def acknowledge_first(self: Node) -> None:
-        self._sender.send(self.raft.next_ready.send_after_persist)
+        self.parts.sender.send(self.raft.next_ready.send_after_persist)
         persist(self)
 
-    return mock.patch.object(Node, "_persist_without_pump", acknowledge_first)
+    return mock.patch.object(Node, "_persist_lazily", acknowledge_first)
 
 
 @bug(
-    "vote-on-outdated-log", "a vote overlooks the entries that were persisted without a pump",
+    "vote-on-outdated-log", "a vote overlooks the entries that were persisted lazily",
     faults=(("crash leader", 2), ("cut off leader", 1)), fault_us=(10 * MS, 60 * MS), operations=(("put", 1),),
     watchers=0, workers=0, changes=(),
 )  # fmt: skip
 @contextmanager
 def _() -> Iterator[None]:
-    persist, is_up_to_date = Node._persist_without_pump, RaftLog.is_up_to_date
+    persist, is_up_to_date = Node._persist_lazily, RaftLog.is_up_to_date
     unseen: dict[RaftLog, set[int]] = {}
 
     def hide(self: Node) -> None:
@@ -175,7 +175,7 @@ def _() -> Iterator[None]:
             last_index += 1
         return is_up_to_date(self, last_index, last_term)
 
-    with mock.patch.object(Node, "_persist_without_pump", hide), mock.patch.object(RaftLog, "is_up_to_date", overlook):
+    with mock.patch.object(Node, "_persist_lazily", hide), mock.patch.object(RaftLog, "is_up_to_date", overlook):
         yield
 
 

@@ -13,7 +13,7 @@ from fastkv.config import HostPort, NodeAddress, NodeConfig
 from fastkv.config.settings import ClusterSettings, Limits
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node import Node, NodeParameters
+from fastkv.node import Host, Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.raft_log_types import HardState, Segment
 from fastkv.service.node_service import NodeService
@@ -129,6 +129,8 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
             read_retry_ticks=plan.ticks(1),
             status_ticks=plan.ticks(5),
             status_expiry_ticks=plan.ticks(15),
+            value_limit_bytes=1 << 20,
+            open_limit_bytes=1 << 16,
             waiting_limit_bytes=plan.waiting_limit_bytes,
             log_memory_bytes=plan.log_memory_bytes,
             snapshot_log_bytes=plan.snapshot_log_bytes,
@@ -153,19 +155,21 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         state,
         store,
         log,
-        process.links,
-        process.wake,
-        clock=machine.now_ns,
-        wall_ms=machine.wall_ms,
-        lag_record=machine.lag_record,
-        pump_now=process.pump_now,
-        count_time=process.ticker.count,
-        on_members=process.links.reach,
-        on_removed=on_removed,
-        on_bootstrap_rejected=machine.reject_bootstrap,
-        report=lambda: process.redis.report() if Feature.SENTINELS in plan.features else {},
-        value_limit_bytes=1 << 20,
-        open_limit_bytes=1 << 16,
+        Host(
+            transport=process.links,
+            run_soon=process.run_soon,
+            run_now=process.run_now,
+            count_ticks=process.ticker.count,
+            clock=machine.now_ns,
+            wall_ms=machine.wall_ms,
+            lag_record=machine.lag_record,
+            disk=None,
+            on_members=process.links.reach,
+            on_removed=on_removed,
+            on_bootstrap_rejected=machine.reject_bootstrap,
+            report=lambda: process.redis.report() if Feature.SENTINELS in plan.features else {},
+            checks_every_event=False,       # the process does, also after events that do not reach the node
+        ),
     )
     node.raft.is_contended = disk % 3 > 0
     return NodeParts(store, state, log, raft, node)

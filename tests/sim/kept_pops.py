@@ -113,7 +113,7 @@ class KeptPops:
         for process in processes:
             self._alive_at[process] = world.events.now
             others = [leader.node for leader in leaders if leader is not process]
-            if any(node._gossip.status_of(process.node_id, node.now) is None for node in others):
+            if any(node.parts.gossip.status_of(process.node_id, node.parts.ticks.now) is None for node in others):
                 self._missed_at[process].append(world.events.now)
         world.events.after(world.plan.election_us, self._observe)
 
@@ -123,7 +123,7 @@ class KeptPops:
         for client in self.clients:
             client.cancel()
         world.settle()
-        parameters = members(world)[0].node.parameters
+        parameters = members(world)[0].node.parts.parameters
         ticks = 2 * (parameters.status_expiry_ticks + parameters.status_ticks)
         world.events.run(world.events.now + int(ticks * plan.tick_us / plan.clock_rates[0]))
         self._check_elements(rest=ELEMENT.findall(empty_lists(world)))

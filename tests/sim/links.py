@@ -32,7 +32,7 @@ class LinkEnd:
 
     def receive(self, sender: str, frame: bytes) -> None:
         """Deliver a frame."""
-        if self._disk not in self.process.node.removed_disks():
+        if self._disk not in self.process.node.peers.removed_disks():
             self.process.receive(sender, frame)
 
     def lost(self, peer: str) -> None:
@@ -63,7 +63,7 @@ class Links:
 
     def _drop_removed(self) -> None:
         """Disconnect removed members. They learn the reason when they dial again."""
-        own, removed = self._process, self._process.node.removed_disks()
+        own, removed = self._process, self._process.node.peers.removed_disks()
         for machine in self._world.machines.values():
             other = machine.process
             if machine.disk_number in removed and other is not None and other is not own and other.links.reaches(own):
@@ -77,7 +77,7 @@ class Links:
     def broke(self, node_id: str) -> None:
         """Drop the link to a node and schedule a new attempt."""
         if self._up.pop(node_id, None) is not None:
-            self._process.node.peer_lost(node_id)
+            self._process.node.peers.lost(node_id)
             self._dial_later(node_id, self._world.plan.election_us // 4)
 
     # -- dialing -------------------------------------------------------------------------------------------------------
@@ -97,18 +97,18 @@ class Links:
         listener, own = self._world.listener(address), self._process
         again_us = self._world.plan.election_us // 2
         if listener is not None and self._world.network.is_connected(own.node_id, node_id):
-            status, text = listener.node.handle_hello(own.node_id, own.machine.disk_number, own.machine.address)
+            status, text = listener.node.peers.handle_hello(own.node_id, own.machine.disk_number, own.machine.address)
             if status == Status.OK:
                 self._up[node_id] = LinkEnd(listener, own.machine.disk_number)
-                if own.node.peer_linked(node_id, listener.machine.disk_number):
+                if own.node.peers.linked(node_id, listener.machine.disk_number):
                     return
                 del self._up[node_id]
             else:
                 self._world.note_once(f"{node_id} does not let {own.node_id} in: {text}")
-                own.node.refused_by(node_id, status, text)
+                own.node.peers.refused_by(node_id, status, text)
             again_us *= 4
         elif self._world.network.is_connected(own.node_id, node_id) and self._world.is_refused(address):
-            own.node.peer_down(node_id)
+            own.node.peers.down(node_id)
         self._dial_later(node_id, again_us)
 
     # -- the transport -----------------------------------------------------------------------------------------------

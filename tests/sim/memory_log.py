@@ -290,6 +290,9 @@ class MemoryLogStore:
     def poll(self, ticks: int = 1) -> None:
         """Do nothing: there is no background work that could fail."""
 
+    def check_invariants(self) -> None:
+        assert self.durable_ticket <= self.submitted_ticket
+
     def stalled_ns(self) -> int:
         """Return the duration of the in-flight write so far, as set by the simulator."""
         return self.stall_ns

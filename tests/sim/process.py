@@ -25,6 +25,7 @@ from tests.sim.events import MS
 from tests.sim.links import Links
 from tests.sim.loop import Loop
 from tests.sim.oracle import Violation
+from tests.sim.sleep_checks import SleepChecker
 
 if TYPE_CHECKING:
     from tests.sim.machine import Machine
@@ -61,6 +62,7 @@ class Process:
         self.node.ingress.session_limit = self.world.plan.session_limit or 1
         self._committed = self.raft.commit_index
         self._applied = -1
+        self._sleep = SleepChecker(self)
         self._knows_time = False
         self._missed_term, self._missed_index = max(self.world.oracle.leaders, default=0), self.world.oracle.committed
         self.sink = CallbackSink(self.node.outbox, _raise)
@@ -71,6 +73,7 @@ class Process:
         members = self.raft.membership.members
         self.links.reach({member.node_id: (member.raft,) for member in members if member.node_id != self.node_id})
         self.ticker.start()
+        self.run_soon()
         self.world.cleanups.callback(self._release)
         if self.world.plan.applications:
             self._dispatch(self._start_redis_server)
@@ -106,7 +109,8 @@ class Process:
             elif opcode == Opcode.PEER_REPLY:
                 self.service.peers.receive_reply(sender, code, request_id, body)
             else:
-                self.node.peer_frame(sender, opcode, code, request_id, body, is_alone=self.world.events.chance(0.8))
+                is_alone = self.world.events.chance(0.8)
+                self.node.peers.handle_frame(sender, opcode, code, request_id, body, is_alone)
 
     def lost(self, peer: str) -> None:
         """Report that the link to a peer broke."""
@@ -227,14 +231,14 @@ class Process:
             self._check()
             self._run_threads()
 
-    def wake(self) -> None:
+    def run_soon(self) -> None:
         """Schedule an iteration of the node."""
         if not self._iteration_pending:
             self._iteration_pending = True
             delay = 1 + int(self.world.events.rng.random() * self.world.plan.iteration_us)
             self.later(delay, self._run_iteration)
 
-    def pump_now(self) -> None:
+    def run_now(self) -> None:
         """Run an iteration, unless one is scheduled."""
         if not self._iteration_pending:
             self._iteration_pending = True
@@ -244,7 +248,7 @@ class Process:
         self.ticker.count()
         self._iteration_pending = False
         try:
-            self.node.pump()
+            self.node.run_iteration()
         finally:        # the disk may fail after a batch was sent
             self.world.batches.observe(self)
         self.ticker.reschedule()
@@ -304,9 +308,12 @@ class Process:
         if raft.applied_index != self._applied:
             self._applied = raft.applied_index
             oracle.check_state_hash(self.node_id, self._applied, self.state.state_hash)
+        self.node.parts.check_invariants(thorough=True)
+        if not self._iteration_pending:
+            self._sleep.check()
         self._note_wall_clock_init()
         has_missed = raft.applied_index < self._missed_index and raft.term >= self._missed_term
-        if has_missed and self.node._readiness.check().is_caught_up:
+        if has_missed and self.node.parts.readiness.check().is_caught_up:
             raise Violation(f"{self.node_id} is ready without entry {self._missed_index}, which precedes its start")
         if self.node.alarm:
             raise Violation(f"{self.node_id} raises an alarm: {self.node.alarm}")

@@ -267,7 +267,7 @@ def _check_reply(world: World, request: RedisRequest, executed: tuple[int, bytes
 
 def _wait_until_forgotten(world: World) -> None:
     """Run for longer than a leader keeps anything for a node that has stopped asking."""
-    parameters, plan = members(world)[0].node.parameters, world.plan
+    parameters, plan = members(world)[0].node.parts.parameters, world.plan
     ticks = SILENT_TIMEOUTS * parameters.request_timeout_ticks + 2 * parameters.status_ticks + parameters.idle_ticks
     world.events.run(world.events.now + int(ticks * plan.tick_us / plan.clock_rates[0]))
     world.settle()

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.interpreted]
 
 REVERTED = list(BUGS)[list(BUGS).index("lease-ignores-grants") :]
 SAMPLE = (
-    *REVERTED, "ack-before-sync", "ack-before-sync-without-pump", "vote-not-synced", "put-ignores-database",
+    *REVERTED, "ack-before-sync", "lazy-ack-before-sync", "vote-not-synced", "put-ignores-database",
     "redis-unapplied-log",
 )  # fmt: skip
 """Most runs that are made for one of these catch it."""

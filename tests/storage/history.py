@@ -53,7 +53,7 @@ class HistoryNode(Driver):
         self.store.complete()
         self.machine.tick()
 
-    def pump(self, watches=None):
+    def run_iteration(self, watches=None):
         """Do a node's work on the history once, and wait for any load."""
         if watches is not None:
             watches.advance()

@@ -114,16 +114,14 @@ cdef class CommandIngress:
             job.serve()
         self.ingress.wake()         # so that the node flushes the replies
 
+    def pending(self):
+        """Return the `Pending` work of both ingresses."""
+        return find_pending(self)
+
     def begin_iteration(self):
-        """Return the `Pending` work of both ingresses, and let the next request wake the node again."""
+        """Return `pending()`, and let the next request wake the node again."""
         cdef Ingress ingress = self.ingress
-        cdef int pending = PENDING_BACKGROUND if ingress.has_other_work or self.paused else 0
-        if ingress.writes.entries.count or ingress.deferred.entries.count:
-            pending |= PENDING_WRITES
-        if len(ingress.reads) or len(ingress.lease_reads):
-            pending |= PENDING_READS
-        if self.writes.waiters.count or self.writes.members:
-            pending |= PENDING_COMMANDS
+        cdef int pending = find_pending(self)
         if not pending & PENDING_READS:     # the last batches would keep their connections alive
             self.reads = self.lease_reads = self.read_round = self.lease_round = None
         ingress.reset_wake()
@@ -161,6 +159,24 @@ cdef class CommandIngress:
         return taken
 
 
+cdef inline bint has_reads(ReadBatch batch) except -1:
+    return batch.waiters.count > 0 or len(batch.tasks) > 0
+
+
+cdef int find_pending(CommandIngress owner) except -1:
+    cdef Ingress ingress = owner.ingress
+    cdef int pending = 0
+    if ingress.has_other_work or (len(owner.paused) and not ingress.table.is_applying):
+        pending |= PENDING_BACKGROUND
+    if ingress.writes.entries.count or ingress.deferred.entries.count:
+        pending |= PENDING_WRITES
+    if has_reads(ingress.reads) or has_reads(ingress.lease_reads):
+        pending |= PENDING_READS
+    if owner.writes.waiters.count or owner.writes.members:
+        pending |= PENDING_COMMANDS
+    return pending
+
+
 cdef CommandBatch join_round(CommandIngress owner, ReadBatch reads):
     """Return a new batch, which is served with these reads."""
     cdef ReadJob job = ReadJob(owner, CommandBatch(), False)
@@ -172,8 +188,8 @@ cdef CommandBatch join_round(CommandIngress owner, ReadBatch reads):
 cdef class ReadJob:
     """A closed batch of reads, or the rest of one client's pipeline in it, which has to wait.
 
-    A job with many requests continues in a later pump, after the others. A later state serves it equally well. A single
-    long request starts again on a frozen state.
+    A job with many requests continues in a later iteration, after the others. A later state serves it equally well. A
+    single long request starts again on a frozen state.
     """
 
     cdef CommandIngress owner

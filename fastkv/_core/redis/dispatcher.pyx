@@ -17,7 +17,7 @@ send the whole transaction at once. So QUEUED is *withheld* until the result of 
 A connection that uses stale reads still reads its own writes. A follower may answer a write before applying it, so
 reads after a write are linearizable until one of them is answered.
 
-With lease reads, the leader serves a single read immediately. A pipeline is cheaper as a batch, in the next pump.
+With lease reads, the leader serves a single read immediately. A pipeline is cheaper as a batch, in the next iteration.
 """
 
 from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
@@ -284,12 +284,22 @@ cdef Verdict send_command(
     if local is not None and self.state.stale:
         self.commands.serve_stale(local)
     elif local is not None:
-        self.commands.serve_by_lease(local)
+        serve_by_lease(self, local)
     return DISPATCHED
 
 
+cdef inline int serve_by_lease(Dispatcher self, CommandBatch batch) except -1:
+    """Serve a read now. The connection sends the reply itself, so the sleeping node must not find it in its outbox."""
+    cdef bint was_marked = self.marked
+    self.marked = True
+    try:
+        return self.commands.serve_by_lease(batch)
+    finally:
+        self.marked = was_marked
+
+
 cdef inline bint may_use_lease(Dispatcher self) except -1:
-    """Return whether a read needs no pump. A tracked one does, because a pump sends the invalidations."""
+    """Return whether a read needs no iteration. A tracked one does, because an iteration sends the invalidations."""
     if self.commands.has_lease is None or self.state.client.flags & TRACKED or self.commands.ingress.refuse_reads:
         return False
     return self.commands.has_lease()

@@ -29,6 +29,7 @@ from collections import deque
 
 from fastkv._core.internal_key import split_key
 from fastkv._core.redis.errors import NeedsDrain
+from fastkv._core.state.changes.changed_keys import DeletedKeys
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 cdef enum:
@@ -51,8 +52,8 @@ cdef class Job:
     cdef readonly bint has_blocked
     cdef bytes data
     cdef Position position
-    cdef list keys                  # for which it is blocked, or None
-    cdef uint8_t key_type
+    cdef readonly list keys         # for which it is blocked, or None
+    cdef readonly uint8_t key_type  # for which it waits, or 0 for any change
 
     def __init__(self, uint64_t origin, uint64_t batch_id, bytes data not None, Py_ssize_t skip=0, int stamp=0):
         self.origin, self.batch_id, self.data, self.stamp = origin, batch_id, data, stamp
@@ -86,6 +87,8 @@ cdef class Executor:
     cdef dict blocked               # the jobs that wait, in order
     cdef list ended                 # (job, its keys that are still in the index)
     cdef object woken               # blocked jobs to retry, in order
+    cdef readonly Py_ssize_t group_readers      # the blocked jobs that wait for any change of their keys
+    cdef object deleted_streams     # follows the history while there are any
     cdef bint has_answered_woken    # in the current entry
     cdef bint may_restart           # the current run has no fiber
     cdef Py_ssize_t slice_bytes
@@ -115,6 +118,15 @@ cdef class Executor:
         """Whether `run` has work to do for any job."""
         return bool(self.queue or self.woken or self.workspace.ready or self.ended)
 
+    def is_idle(self):
+        """Return whether `run` has nothing to do: no job, garbage or eviction, and no field that will expire."""
+        cdef Keyspace table = self.workspace.table
+        if len(self.queue) or len(self.woken) or self.workspace.ready or self.ended:
+            return False
+        if table.has_garbage or table.first_timer is not None:
+            return False
+        return not table.quotas.evicting_count or not table.quotas.needs_eviction
+
     @property
     def field_deadline_ms(self):
         """The cluster time from which `run` may find expired fields of hashes, or 0."""
@@ -140,6 +152,7 @@ cdef class Executor:
         """End a job, and stop waiting for its keys."""
         if job.keys is not None:
             del self.blocked[job]
+            self.group_readers -= not job.key_type
             if len(job.keys) > FEW_KEYS:
                 self.ended.append((job, job.keys))
             else:
@@ -164,10 +177,13 @@ cdef class Executor:
                 del self.ended[0]
         return 0
 
-    def wake_all(self):
-        """Retry the commands that wait for any change of their keys, after entries that `run` has not created."""
+    def wake_for_deleted_streams(self):
+        """Retry the group readers whose stream was deleted by FLUSHALL, an expiry or another API."""
         cdef Job job
-        self.woken.extend([job for job in self.blocked if not job.key_type])
+        if not self.group_readers:
+            return
+        for key in self.deleted_streams.take(self.workspace.table.revision, self.workspace.awaited):
+            self.woken.extend([job for job in self.workspace.awaited[key] if not job.key_type])
 
     def wake_moved(self):
         """Retry the commands that wait for keys of another shard, which redirects them."""
@@ -323,7 +339,12 @@ cdef class Executor:
         self.queued_bytes += out.length - start - len(job.data)
         job.data, job.keys, job.key_type = (<const char*>out.data)[start:out.length], keys, key_type
         start_position(&job.position, job.data, len(job.data))
-        self.blocked[job], job.has_blocked = None, True
+        self.blocked[job] = None
+        job.has_blocked = True
+        if not job.key_type:
+            if not self.group_readers:
+                self.deleted_streams = DeletedKeys(self.workspace.table.history, KeyType.TYPE_STREAM)
+            self.group_readers += 1
         return True
 
     cdef int serve_woken(self) except -1:

@@ -177,6 +177,10 @@ cdef class Table(Keyspace):
         """A lower bound of the deadlines of all hash fields, or None if no field has one."""
         return None if self.first_timer is None else timer_deadline(self.first_timer)
 
+    def has_deadlines(self):
+        """Return whether any key or lease will expire."""
+        return self.leases.heap_count > 0
+
     def find_first_timer(self):
         """Make `first_timer_ms` exact, unless an entry has paused. This may read a few pages of the store."""
         cdef Key record

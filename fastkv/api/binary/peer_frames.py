@@ -68,7 +68,7 @@ class PeerFrames:
             elif opcode == _PEER_REPLY:
                 self._service.peers.receive_reply(node_id, code, request_id, body)
             elif opcode != _TRACE:      # TRACE frames are ignored while tracing is off
-                self._node.peer_frame(node_id, opcode, code, request_id, body, is_alone)
+                self._node.peers.handle_frame(node_id, opcode, code, request_id, body, is_alone)
         except ValueError as error:
             # A decoder rejected the frame, so nothing has changed. The peer reconnects and Raft resends what is
             # missing.

@@ -132,7 +132,7 @@ class BinaryServer:
 
     def drop_removed(self) -> None:
         """Notify and disconnect removed nodes. They no longer receive the log, so they cannot learn it from there."""
-        removed = self._node.removed_disks()
+        removed = self._node.peers.removed_disks()
         for connection, disk in list(self._disks.items()):
             if disk in removed:
                 text = f"{connection.peer_id} was removed from the cluster"
@@ -305,7 +305,7 @@ class BinaryServer:
         if own.restored:
             cause = f"{hello.id} was restored from a different backup or to a different point in time than this node"
             return f"{cause}: {remedy}"
-        if own.joins or self._node.meet_restored(hello.id, hello.disk) or self._config.cluster.join:
+        if own.joins or self._node.peers.meet_restored(hello.id, hello.disk) or self._config.cluster.join:
             return ""
         return f"{hello.id} was restored from a backup, but this node was not restored and has other data: {remedy}"
 
@@ -314,7 +314,7 @@ class BinaryServer:
             connection.close_with_error(Status.WRONG_CLUSTER, mismatch)
             return
         if hello.role == PEER_ROLE:
-            status, text = self._node.handle_hello(hello.id, hello.disk, hello.address)
+            status, text = self._node.peers.handle_hello(hello.id, hello.disk, hello.address)
             if status != Status.OK:
                 connection.close_with_error(status, text)
                 return

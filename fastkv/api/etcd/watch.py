@@ -157,7 +157,7 @@ class EtcdWatch:
         """The revision up to which the registry has reported the history as compacted for this watch."""
 
     def on_notification(self, status: int, revision: int, events: bytes) -> None:
-        """Handle a notification of the registry. This runs during a pump, so it must not open a watch."""
+        """Handle a notification of the registry. This runs during an iteration, so it must not open a watch."""
         stream = self.stream
         if status != Status.OK:
             if status == Status.WATCH_ENDED:

@@ -115,7 +115,7 @@ class HttpProtocol(asyncio.Protocol):
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._corked = False
-        self._pump_scheduled = False
+        self._is_scheduled = False
         self._close_pending = False
         self._continue_pending = False
         """Whether the client is waiting for a `100 Continue`."""
@@ -145,7 +145,7 @@ class HttpProtocol(asyncio.Protocol):
         if self._parser.stopped:
             if self._receiver is not None:
                 self._receiver.feed(data)
-                self._pump()
+                self._advance()
             return
         before_bytes = self._parser.body_bytes
         for event in self._parser.feed(data):
@@ -155,7 +155,7 @@ class HttpProtocol(asyncio.Protocol):
                 self.since = self.server.now
             self._reservation = self._reservation or self.server.receive_budget.reserve(self._on_granted)
             self._reservation.update(self._parser.body_bytes)
-        self._pump()
+        self._advance()
 
     def eof_received(self) -> bool:
         """Handle the client's half-close. Return True to keep the connection open for pending responses."""
@@ -172,7 +172,7 @@ class HttpProtocol(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._write_paused = False
         self.since = self.server.now
-        self._pump()
+        self._advance()
 
     # -- called by the server ------------------------------------------------------------------------------------------
 
@@ -213,7 +213,7 @@ class HttpProtocol(asyncio.Protocol):
             self.abort()
         elif self.state is State.RECEIVING:
             self._on_event(self._parser.refuse(408, "REQUEST_TIMEOUT", "timed out receiving the request"))
-            self._pump()
+            self._advance()
         elif self.state is State.IDLE:
             self.shutdown()
         else:
@@ -226,7 +226,7 @@ class HttpProtocol(asyncio.Protocol):
         if self._queue:
             self._queue[-1].keep_alive = False
         self._finish_long_lived()
-        self._pump()
+        self._advance()
 
     def _finish_long_lived(self) -> None:
         """Finish watches and long polls, because the connection is about to close."""
@@ -280,7 +280,7 @@ class HttpProtocol(asyncio.Protocol):
 
     def _on_granted(self) -> None:
         self.since = self.server.now
-        self._pump()
+        self._advance()
 
     def _release_memory(self, request: Request) -> None:
         if request in self._reserved:
@@ -302,7 +302,7 @@ class HttpProtocol(asyncio.Protocol):
 
     def resume(self) -> None:
         """Continue reading for a receiver that is no longer full."""
-        self._pump()
+        self._advance()
 
     def on_output(self, request: Request) -> None:
         """Handle a request that has new output or has finished."""
@@ -310,26 +310,26 @@ class HttpProtocol(asyncio.Protocol):
         if not queue or queue[0] is not request:
             return  # an earlier response is pending, or the connection is closed
         self._collect_output()
-        if self._corked or self._pump_scheduled:
+        if self._corked or self._is_scheduled:
             return
         if self._dispatched:
             # More responses will probably be ready in this event-loop iteration, so send them together.
-            self._schedule_pump()
+            self._advance_soon()
         else:
-            self._pump()
+            self._advance()
 
     # -- dispatching and writing ---------------------------------------------------------------------------------------
 
-    def _schedule_pump(self) -> None:
-        if not self._pump_scheduled:
-            self._pump_scheduled = True
-            asyncio.get_running_loop().call_soon(self._scheduled_pump)
+    def _advance_soon(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._advance_now)
 
-    def _scheduled_pump(self) -> None:
-        self._pump_scheduled = False
-        self._pump()
+    def _advance_now(self) -> None:
+        self._is_scheduled = False
+        self._advance()
 
-    def _pump(self) -> None:
+    def _advance(self) -> None:
         """Dispatch requests, write pending output, and then continue a stream or close the connection."""
         transport = self._transport
         if transport is None or self._corked:
@@ -358,7 +358,7 @@ class HttpProtocol(asyncio.Protocol):
             if not began:
                 began = now
             elif now - began > DISPATCH_SLICE_S:
-                self._schedule_pump()
+                self._advance_soon()
                 break
             request = queue[self._dispatched]
             self._dispatched += 1

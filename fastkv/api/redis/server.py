@@ -107,9 +107,9 @@ class RedisServer:
         service.shards.on_change.append(self._slot_follower)
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
-        node.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
+        node.peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
         self.pops, self.block = PopDeliveries(node.pop_recovery), node.commands.block
-        node.commands.blocked_bytes_left = MemoryBudget.of(config.limits.memory_bytes).share(16)
+        node.commands.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
         self._encryption = encryption
@@ -381,7 +381,7 @@ class RedisServer:
         release_in_slices(arguments)
 
     def _on_report_changed(self) -> None:
-        self._node.broadcast_status_soon()
+        self._node.peers.broadcast_status_soon()
         self._service.shards.expire_description()
         self.failover.check_soon()
 

@@ -41,6 +41,7 @@ from fastkv.node.clocks.peer_clocks import PeerClocks
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, LagRecord
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
+from fastkv.support.invariants import require
 
 log = logging.getLogger(__name__)
 
@@ -97,6 +98,7 @@ class ClusterTime:
         self._raft = raft
         self._machine = machine
         self._deadlines = Deadlines(machine.table)
+        self._has_deadlines: Callable[[], bool] = machine.table.has_deadlines       # saves lookups by name
         self._gossip = gossip
         self._clock = clock
         self._wall_ms = wall_ms
@@ -114,6 +116,8 @@ class ClusterTime:
         """The term in which the log's time was last set, or a later one. The time of an earlier term may be ahead."""
         self._last_index = self._last_ms = 0
         """The index and time of the last time entry that this node proposed."""
+        self._is_refused = False
+        """Whether Raft has refused a time entry since the last `tick`, which tries again."""
         self._grants_index: int | None = 0
         """No entry after this index sets a deadline. None if not determined since the last time entry."""
         self._caught_up_ns = self._unique_us = 0
@@ -248,6 +252,7 @@ class ClusterTime:
 
     def tick(self, now: int) -> None:
         """Catch up or take over the time as the leader, and record the lag. Called each tick."""
+        self._is_refused = False
         if self.can_propose:
             self._count_from(self._count_ns(), self._term)      # limits the drift discount after a step-down
             self._catch_up(now)
@@ -452,19 +457,35 @@ class ClusterTime:
         earliest = self._next_entry_ms
         return math.inf if earliest is None or not self.can_propose else earliest - self.now_ms
 
-    def expire_due(self) -> bool:
-        """Propose a time entry if this node is the leader and one is due. Return whether it did.
+    @property
+    def is_entry_due(self) -> bool:
+        """Whether this node is the leader, and should propose a time entry now.
 
         The previous time entry must first be applied, or truncated by another leader.
         """
-        earliest = self._machine.table.leases.earliest_ms
-        if earliest is None or self.ms_until_expiry() > 0 or self._machine.checkpointer.over_limit:
+        raft = self._raft
+        if not self.can_propose or not self._has_deadlines() or self.ms_until_expiry() > 0:
             return False
-        if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index or self._machine.is_pinned:
+        if self._machine.checkpointer.over_limit or self._machine.is_pinned or self._is_refused:
             return False
-        left_over = earliest <= self._machine.table.leases.time_ms and self.version >= EXPIRY_LIMIT_MIN_VERSION
+        return min(self._last_index, raft.log.last_index) <= raft.applied_index
+
+    def expire_due(self) -> None:
+        """Propose a time entry if one is due."""
+        if not self.is_entry_due:
+            return
+        leases = self._machine.table.leases
+        left_over = (leases.earliest_ms or 0) <= leases.time_ms and self.version >= EXPIRY_LIMIT_MIN_VERSION
         try:
             self.propose_time(EXPIRY_BATCH_KEYS if left_over else 0)
         except (NotLeader, Overloaded, Transferring):
-            return False        # the next tick or the next leader retries
-        return True
+            self._is_refused = True
+
+    def check_invariants(self) -> None:
+        """Check what is true between any two events."""
+        applied_term = self._machine.applied_term
+        require(self._written_term <= applied_term, "the log's time was set by an applied entry")
+        require(not self.can_propose or applied_term == self._term, "a leader's time follows all earlier terms")
+        require(self._term == 0 or self._from_ns > 0, "a known time is positive")
+        require(self._caught_up_ns <= self._at_ns, "the time has caught up only in the past")
+        require(self._grace_from_ms <= self._worked_at_ms, "a grace period begins with long work")

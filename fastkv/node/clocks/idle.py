@@ -16,8 +16,8 @@ from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 
-LOADED_PUMPS: Final = 2
-"""A node is under load if it runs this many pumps within one tick, or applies entries: one pump can fill a tick."""
+LOADED_ITERATIONS: Final = 2
+"""A node is under load if it runs this many iterations within one tick, or applies entries: one can fill a tick."""
 SPARSE_BYTES: Final = 64 << 10
 """Once the log has grown by this much, maintenance no longer waits for `sparse_ticks`."""
 
@@ -55,22 +55,24 @@ class IdleTracker:
         self._had_commits = self._is_disk_short = False
         self._needs_every_tick = True
         self._applied_index = raft.applied_index
-        self.pumps = 0
-        """The number of pumps since the last tick."""
+        self.iterations = 0
+        """The number of iterations since the last tick."""
         self._interval = 0
-        """The latest `maintenance_ticks`, or 0 if a pump or the maintenance may have changed that."""
+        """The latest `maintenance_ticks`, or 0 if an iteration or the maintenance may have changed that."""
 
-    def note_pump(self) -> None:
-        """Record a pump."""
-        self.pumps, self._interval = self.pumps + 1, 0
+    def note_iteration(self) -> None:
+        """Record an iteration."""
+        self.iterations += 1
+        self._interval = 0
 
     def is_maintenance_due(self, passed: int) -> bool:
         """Return whether to run maintenance in this tick, `passed` ticks after the previous run.
 
-        Under load it runs less often: it costs as much as a batch, and the pumps do its urgent part anyway.
+        Under load it runs less often: it costs as much as a batch, and the iterations do its urgent part anyway.
         """
-        is_loaded = self.pumps >= LOADED_PUMPS or self._raft.applied_index > self._applied_index
-        self.pumps, self._applied_index = 0, self._raft.applied_index
+        is_loaded = self.iterations >= LOADED_ITERATIONS or self._raft.applied_index > self._applied_index
+        self.iterations = 0
+        self._applied_index = self._raft.applied_index
         if is_loaded and passed < self._parameters.loaded_ticks and not self._machine.table.is_flushing:
             return False
         self._interval = self._interval or self.maintenance_ticks()
@@ -114,7 +116,8 @@ class IdleTracker:
                 return 1
             if self._raft.leader_state is not None or self.busy:
                 ticks = min(ticks, self._parameters.sparse_ticks)
-        until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms
+        until_expiry_ms = min(self._time.ms_until_expiry(), self._commands.ms_until_field_expiry())
+        until_expiry = until_expiry_ms / self._parameters.tick_ms
         if until_expiry < ticks:
             ticks = int(until_expiry)
         return max(1, min(ticks, self._commands.ticks_until_timer()))

@@ -10,6 +10,7 @@ requests can be executed again. `command_path` is the other side.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -30,6 +31,7 @@ from fastkv.node.requests.batching import WriteBatcher
 from fastkv.node.requests.sequencer import Sequencer
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import LEADER, Raft
+from fastkv.support.invariants import require
 from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
 
 MAX_REFUSALS: Final = 1 << 16
@@ -102,6 +104,7 @@ class CommandLeader:
         self._engine.set_clock(time.next_unique_us)
         self._sequencer, self._batcher = sequencer, batcher
         self._executor = Executor(self._engine, parameters.command_slice_bytes)
+        self._is_executor_idle: Callable[[], bool] = self._executor.is_idle     # saves a lookup by name
         self._confirmed: deque[tuple[int, bytes]] = deque()
         """Unlogged outcomes after their read round, each with the last entry on which it was computed."""
         self._paused: Fiber | None = None
@@ -112,24 +115,57 @@ class CommandLeader:
         """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
         self._stamps: set[int] = set()
         """The stamps of the new jobs, whose permissions may be outdated."""
-        self._auth_version = self._ticket = self._now = self._ran_at = self._recheck_at = self._entry_index = 0
-        self._has_foreign_entries = self._needs_fiber = False
+        self._auth_version = 0
+        """The version of the permissions against which the queued jobs were last checked."""
+        self._ticket = 0
+        """The fetch from the disk for which the first job waits."""
+        self._now = 0
+        """The requests' tick, as of the last `tick`."""
+        self._ran_at = 0
+        """When the executor last ran, or got a job while it was idle."""
+        self._recheck_at = 0
+        """When to look for abandoned jobs again."""
+        self._entry_index = 0
+        """The last entry that the executor has created in this term."""
+        self._needs_fiber = False
+        """Whether the first job has proved long."""
         self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
         self.on_local_outcomes: Callable[[bytes], None] = lambda outcomes: None
 
     @property
     def busy(self) -> bool:
         """Whether commands, evictions, expired fields or garbage wait to be processed."""
-        has_work = self._paused is not None or self._executor.has_jobs
-        return self._term > 0 and (has_work or self._has_garbage or self._has_deletions)
+        if not self._term or (self._paused is None and self._is_executor_idle()):
+            return False
+        return self._paused is not None or self._executor.has_jobs or self._has_garbage or self._has_deletions
 
     @property
     def _has_deletions(self) -> bool:
         """Whether keys must be evicted or fields have expired. Unlike garbage, clients may be waiting for these."""
         if self._quotas.needs_eviction:
             return True
-        deadline_ms = self._executor.field_deadline_ms
-        return deadline_ms > 0 and self._writes.version >= EFFECTS_MIN_VERSION and deadline_ms <= self._time.now_ms
+        return self.ms_until_field_expiry() <= 0
+
+    def ms_until_field_expiry(self) -> float:
+        """Return the time until this node must delete expired fields of a hash, or infinity."""
+        deadline_ms: int = self._executor.field_deadline_ms if self._term else 0
+        if not deadline_ms or self._writes.version < EFFECTS_MIN_VERSION:
+            return math.inf
+        return deadline_ms - self._time.now_ms
+
+    @property
+    def can_run(self) -> bool:
+        """Whether `run` would make progress. With entries in flight, it is tried again when they are applied."""
+        if self._paused is not None:
+            return self._can_propose
+        if not (self._term and self._sequencer.is_drained and self.busy):
+            return False
+        is_refused = self._ingress.refuse_writes != Status.OK or self._writes.is_behind
+        return self._can_propose and self._time.can_propose and not is_refused
+
+    @property
+    def _can_propose(self) -> bool:
+        return not self._raft.transferee and self._ticket <= self._machine.disk_reader.done
 
     @property
     def _has_garbage(self) -> bool:
@@ -154,9 +190,13 @@ class CommandLeader:
         if term != self._term:
             self._cancel()
             self._refuse_all(Status.NOT_LEADER)
-            self._origins, self._term, self._ran_at, self._entry_index = {}, term, 0, 0
+            self._term = term
+            self._origins = {}
+            self._ran_at = 0
+            self._entry_index = 0
             self._executor = Executor(self._engine, self._parameters.command_slice_bytes)
             self._executor.skips_log = True
+            self._is_executor_idle = self._executor.is_idle
             self._confirmed.clear()
             self._sequencer.share()
 
@@ -271,9 +311,15 @@ class CommandLeader:
     def _read_confirmed(self, term: int, index: int, outcomes: bytes) -> None:
         if self._raft.role == LEADER and self._raft.term == term:
             self._confirmed.append((index, outcomes))
-            self.release_confirmed()
+            self._release_confirmed()
 
-    def release_confirmed(self) -> None:
+    def follow_applied(self) -> None:
+        """Act on the entries that were applied since the last call."""
+        self._release_confirmed()
+        if self._term:
+            self._executor.wake_for_deleted_streams()
+
+    def _release_confirmed(self) -> None:
         """Send the unlogged outcomes whose entries are applied, after the outcomes in those entries."""
         while self._confirmed and self._confirmed[0][0] <= self._machine.applied_index:
             if self._table.effects.outcomes:
@@ -301,10 +347,10 @@ class CommandLeader:
 
         With `has_open_batch`, this node has further commands, which it submits once they need not wait.
         """
-        raft, sequencer = self._raft, self._sequencer
+        sequencer = self._sequencer
         if sequencer.is_shared and not has_open_batch and not self.busy:
             return
-        can_propose = not raft.transferee and self._ticket <= self._machine.disk_reader.done
+        can_propose = self._can_propose
         if self._paused is not None:
             if can_propose:
                 self._resume(self._paused, now)
@@ -331,7 +377,6 @@ class CommandLeader:
     def _execute(self, now: int) -> None:
         if self._stamps or self._table.auth.version != self._auth_version:
             self._check_permissions()
-        self._has_foreign_entries |= self._raft.log.last_index != self._entry_index
         executor, is_drained = self._executor, self._sequencer.is_drained
         if not is_drained or (not self._needs_fiber and 0 < executor.queued_bytes <= SHORT_BATCH_BYTES):
             entry = executor.run(self._time.now_ms, True)
@@ -425,9 +470,6 @@ class CommandLeader:
             abandoned.update([job for job in origin.jobs.values() if is_gone or job.heard_at < silent_since])
         if abandoned:
             self._refuse_jobs(lambda job: job in abandoned, Status.NOT_LEADER)
-        if executor.blocked_count and (self._has_foreign_entries or self._machine.applied_index > self._entry_index):
-            self._has_foreign_entries, self._entry_index = False, self._raft.log.last_index
-            executor.wake_all()     # FLUSHALL, an expiry or another API may have deleted a stream
 
     @property
     def _max_wait_ticks(self) -> int:
@@ -447,3 +489,13 @@ class CommandLeader:
         self._cancel()
         self._refuse_all(Status.SHUTTING_DOWN)
         self._machine.is_pinned = False
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check what is true between any two events. Unless `thorough`, skip the checks that visit every origin."""
+        require((self._paused is not None) == self._machine.is_pinned, "exactly a paused command pins the state")
+        require(self._term > 0 or not (self._origins or self._executor.has_jobs), "only a leader has jobs")
+        require(self._term > 0 or self._sequencer.is_shared, "only a leader holds writes back")
+        require(self._executor.queued_bytes >= 0, "no job has left the queue twice")
+        for origin in self._origins.values() if thorough else ():
+            require(len(origin.seen) == len(origin.arrivals), "each batch has arrived once")
+            require(origin.unlogged.keys() <= origin.seen, "unlogged outcomes end with their batch")

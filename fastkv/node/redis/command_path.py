@@ -41,6 +41,7 @@ from fastkv.node.redis.pending_batch import (
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
+from fastkv.support.invariants import require
 from fastkv.wire.commands import Execute, decode_refusal, encode_execute
 
 _MS: Final = 1_000_000
@@ -50,6 +51,11 @@ RETRY_MS: Final = 20
 SHORT_COMMAND_BYTES: Final = 6 << 10
 """The memory that every client may use for a blocked command: enough for about ten keys."""
 TOO_MANY_KEYS: Final = b"too many keys to wait for on this node; pass fewer, or raise limits.memory_bytes"
+
+
+def _excess_bytes(pending: PendingBatch) -> int:
+    """Return what a batch takes from the budget for long blocked commands."""
+    return max(0, pending.memory_bytes - SHORT_COMMAND_BYTES) if isinstance(pending, BlockedCommand) else 0
 
 
 class CommandPath:
@@ -84,16 +90,26 @@ class CommandPath:
         leader.on_local_refusal, leader.on_local_outcomes = self._refused, self._deliver
         self.on_old_cluster: Callable[[CommandBatch], None] = lambda batch: batch.waiters.fail(Status.UNSUPPORTED)
         """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
-        self._origin = self._last_id = self._now = self._nbytes = self._led_since = 0
+        self._origin = 0
+        """The random ID under which leaders know this process; 0 until it sends its first batch."""
+        self._last_id = 0
+        """The ID of the latest attempt."""
+        self._now = 0
+        """The requests' tick, as of the latest call that has passed it."""
+        self._nbytes = 0
+        """The size of the unfinished batches, without the blocking commands."""
+        self._led_since = 0
+        """The tick at which this node first knew a leader at protocol version 1; otherwise 0."""
         self._applied_term = machine.applied_term
-        self._is_delaying = False
+        self.is_delaying = False
         """Whether the open batch waits for entries, so that further requests need not wake the node."""
         self._unsent: list[PendingBatch] = []
         self._active: dict[int, PendingBatch] = {}
         """The batches that have been sent, in the order of their IDs."""
         self._blocked: dict[int, BlockedCommand] = {}
-        self.blocked_bytes_left = 0
+        self.blocked_limit_bytes = 0
         """For long blocked commands. The leader keeps them too, and cannot disconnect the clients of another node."""
+        self._blocked_bytes = 0
         self._timers: list[tuple[int, int]] = []
         """A heap of (tick, batch ID), at which to look at a blocked batch."""
         self._known_scripts: set[bytes] = set()
@@ -108,7 +124,7 @@ class CommandPath:
     @property
     def is_retrying(self) -> bool:
         """Whether any work waits for the next `tick`."""
-        return self._is_delaying or bool(self._unsent) or self._leader.busy
+        return self.is_delaying or bool(self._unsent) or self._leader.busy
 
     @property
     def awaits_entries(self) -> bool:
@@ -147,6 +163,10 @@ class CommandPath:
         """Return the number of ticks until a blocked command needs attention."""
         return self._timers[0][0] - self._now if self._timers else _NEVER
 
+    def ms_until_field_expiry(self) -> float:
+        """Return the time until this node must delete expired fields of a hash, or infinity."""
+        return self._leader.ms_until_field_expiry()
+
     def submit(self, batch: CommandBatch) -> None:
         """Submit a closed batch."""
         self.ingress.ingress.request_wake()
@@ -157,9 +177,9 @@ class CommandPath:
         blocked = BlockedCommand(batch, self._guard.stamp, self._clock(), self._withdraw)
         blocked.timeout_ns = blocked.started_ns + timeout_ms * _MS if timeout_ms else 0
         blocked.memory_bytes = memory_bytes
-        self.blocked_bytes_left -= max(0, memory_bytes - SHORT_COMMAND_BYTES)
+        self._blocked_bytes += _excess_bytes(blocked)
         self.ingress.ingress.request_wake()
-        if self.blocked_bytes_left < 0:
+        if self._blocked_bytes > self.blocked_limit_bytes:
             batch.fail(Status.INVALID_REQUEST, TOO_MANY_KEYS)
             self._finish(blocked, Status.INVALID_REQUEST)
         else:
@@ -192,10 +212,9 @@ class CommandPath:
         pending.answered = pending.count
         self._move(pending, DONE)
         self._nbytes -= pending.nbytes
-        if isinstance(pending, BlockedCommand):
-            self.blocked_bytes_left += max(0, pending.memory_bytes - SHORT_COMMAND_BYTES)
-            if pending.on_end is not None:
-                pending.on_end(status)
+        self._blocked_bytes -= _excess_bytes(pending)
+        if isinstance(pending, BlockedCommand) and pending.on_end is not None:
+            pending.on_end(status)
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
@@ -204,7 +223,7 @@ class CommandPath:
         if not self.ingress.has_writes or self._leader.is_draining:
             self.advance(now)
             return
-        # The open batch waits for the next pump. It is then larger, which saves more than the wait costs.
+        # The open batch waits for the next iteration. It is then larger, which saves more than the wait costs.
         self._follow_log(now)
         self.ingress.ingress.request_wake()
 
@@ -215,7 +234,7 @@ class CommandPath:
             self._feed.advance()
         if self._effects.outcomes or self._effects.messages or self._machine.applied_term != self._applied_term:
             self._handle_applied()
-        self._leader.release_confirmed()
+        self._leader.follow_applied()
 
     def advance(self, now: int) -> None:
         """Deliver the applied outcomes, send the new batches and, on the leader, execute them."""
@@ -231,8 +250,9 @@ class CommandPath:
         if self._unsent:
             self._send_unsent()
         leader.run(now, has_open_batch)
-        if has_open_batch != self._is_delaying:
-            self._is_delaying, self.ingress.wakes = has_open_batch, not has_open_batch
+        if has_open_batch != self.is_delaying:
+            self.is_delaying = has_open_batch
+            self.ingress.wakes = not has_open_batch
 
     def _accept(self, batch: CommandBatch) -> None:
         self._queue(PendingBatch(batch, self._guard.stamp, self._clock()))
@@ -469,8 +489,8 @@ class CommandPath:
 
     # -- timeouts and failures -----------------------------------------------------------------------------------------
 
-    def tick(self, now: int, node_now: int) -> bool:
-        """Repeat or fail the batches that have waited too long. Return whether the node has to run."""
+    def tick(self, now: int, node_now: int) -> None:
+        """Repeat or fail the batches that have waited too long."""
         self._now = now
         self._leader.follow_raft()
         self._leader.tick(now, node_now)
@@ -484,7 +504,8 @@ class CommandPath:
             elif now >= pending.attempt.repeat_at:
                 self._send(pending)
         self._run_timers()
-        return bool(self._unsent) or (self._leader.busy and not self._leader.must_wait(now))
+        if self._unsent or (self._leader.busy and not self._leader.must_wait(now)):     # try again
+            self.ingress.ingress.request_wake()
 
     def _give_up(self, pending: PendingBatch) -> None:
         """Report an unknown outcome. A blocking command is also cancelled, so that it pops no element later."""
@@ -557,3 +578,21 @@ class CommandPath:
             self._fail(pending, Status.SHUTTING_DOWN)
         for pending in self._attempts():
             self._give_up(pending)
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check what is true between any two events. Unless `thorough`, skip the checks that visit every batch."""
+        require(0 <= self._blocked_bytes <= self.blocked_limit_bytes, "blocked commands are within their budget")
+        if not self.has_batches:
+            require(self._nbytes == self._blocked_bytes == 0, "finished batches have freed their memory")
+        require(len(self._timers) >= len(self._blocked), "each blocked command has a timer")
+        self._leader.check_invariants(thorough=thorough)
+        if not thorough:
+            return
+        batches = [*self._unsent, *self._attempts()]
+        require(self._nbytes == sum([each.nbytes for each in batches]), "the size of the batches is their sum")
+        require(self._blocked_bytes == sum(map(_excess_bytes, batches)), "the size of blocked commands is their sum")
+        for pending in batches:
+            batch_id = pending.attempt.batch_id
+            require(pending.answered < pending.count, "a batch is kept only while a waiter lacks its reply")
+            require((pending.state is SENT) == (self._active.get(batch_id) is pending), "sent batches are active")
+            require((pending.state is BLOCKED) == (self._blocked.get(batch_id) is pending), "blocked ones are listed")

@@ -14,6 +14,7 @@ from fastkv._core.log.entry import join_batches
 from fastkv._core.state.apply import Table
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 from fastkv.raft_log_types import Segment
@@ -41,10 +42,11 @@ class Applier:
         machine: StateMachine,
         writes: WritePath,
         time: ClusterTime,
+        installer: SnapshotInstaller,
+        *,
         on_membership: Callable[[], None],
         on_auth_change: Callable[[], None],
         on_shard_change: Callable[[], None],
-        is_log_restarting: Callable[[], bool],
     ) -> None:
         self._raft = raft
         self._machine = machine
@@ -52,8 +54,9 @@ class Applier:
         self._time = time
         self._on_membership = on_membership
         self._on_auth_change = on_auth_change
-        self._on_shard_change, self._slots = on_shard_change, machine.table.slots
-        self._is_log_restarting = is_log_restarting
+        self._on_shard_change = on_shard_change
+        self._installer = installer
+        self._slots = machine.table.slots
         self._auth_version = machine.table.auth.version
         self.committed: deque[Segment] = deque()
         """Segments that are not yet fully applied."""
@@ -92,4 +95,4 @@ class Applier:
 
     def update_pause(self) -> None:
         """Leave a backlog in the log, which can keep it on disk. A log that is being replaced has lost its entries."""
-        self._raft.apply_paused = bool(self.committed) or self._is_log_restarting()
+        self._raft.apply_paused = bool(self.committed) or self._installer.restarting

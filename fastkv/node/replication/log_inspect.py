@@ -1,4 +1,4 @@
-"""Human-readable pages of the Raft log, for inspecting a running or stopped node.
+"""Pages of the Raft log, for inspecting a running or stopped node, and for a standby.
 
 Client reads and writes never use this module.
 """
@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from fastkv.kv.entry_format import describe
+from fastkv.raft import RaftLog
 from fastkv.raft_log_types import Segment
 
 PAGE_BYTES = 1 << 20
@@ -22,6 +23,18 @@ def page_start_index(first: int, limit: int, base_index: int, last_index: int) -
     Entries up to `base_index` are compacted, and are skipped.
     """
     return max(first or last_index - limit + 1, base_index + 1)
+
+
+def read_page(log: RaftLog, first: int, limit_bytes: int, limit: int) -> list[Segment]:
+    """Return the entries from index `first` on, within both limits."""
+    found: list[Segment] = []
+    # A slice is either on disk or in memory, so a page may need several.
+    while limit > 0 and limit_bytes > 0 and (segments := log.slice(first, limit_bytes, limit)):
+        found += segments
+        limit -= segments[-1].last_index + 1 - first
+        limit_bytes -= sum(segment.nbytes for segment in segments)
+        first = segments[-1].last_index + 1
+    return found
 
 
 def describe_entries(segments: Iterable[Segment]) -> list[dict[str, Any]]:

@@ -51,10 +51,10 @@ class Persistence:
                 self._raft.persisted(released.index, released.term)
             self._sender.send(released.messages)
 
-    def request_notification(self) -> bool:
-        """Request a signal from the log if something depends on a write. Return True if it is already durable."""
+    def request_signal(self) -> bool:
+        """Request a signal from the log if something depends on a write. Return False if that is durable already."""
         ticket = self._awaited()
-        return bool(ticket) and not self._notify_at(ticket)
+        return not ticket or self._notify_at(ticket)
 
     def _awaited(self) -> int:
         """Return the ticket of the first write on which something depends, or 0."""

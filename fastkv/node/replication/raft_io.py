@@ -59,7 +59,7 @@ class RaftSender:
             self._send(message.to, encode_message(message))
 
     def send_early(self) -> None:
-        """Send the `send_now` messages without a pump. A heartbeat or its reply usually needs nothing more."""
+        """Send the `send_now` messages without an iteration. A heartbeat or its reply usually needs nothing more."""
         if self._raft.next_ready.send_now:
             self.send(self._raft.take_messages())
             self.flush()

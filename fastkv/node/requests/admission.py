@@ -81,7 +81,7 @@ class AdmissionControl:
         return ""
 
     def check_alarm(self, now: int) -> None:
-        """Update the admission state if the alarm was raised or cleared. Called on each pump."""
+        """Update the admission state if the alarm was raised or cleared. Called on each iteration."""
         self._budget.measure(now)
         if self._hash_checker.alarm != self._last_alarm:
             self.update(now)

@@ -59,9 +59,9 @@ class WriteBatcher:
         raft = self._raft
         return raft.is_contended and raft.applied_index < self._commands_index and now < self._commands_until
 
-    def update_wakeup(self, now: int) -> bool:
-        """Keep delayed writes from waking the node, after a pump or a tick. Return True if writes need a pump now."""
-        was_delaying, self.is_delaying = self.is_delaying, self.should_delay(now)
-        if self.is_delaying != was_delaying:
-            self._ingress.wake_from_bytes = self._target_bytes if self.is_delaying else 0
-        return not self.is_delaying and self._ingress.writes_bytes > 0
+    def update_wakeup(self, now: int) -> None:
+        """Keep delayed writes from waking the node. Call it after each iteration and maintenance."""
+        is_delaying = self.should_delay(now)
+        if is_delaying != self.is_delaying:
+            self.is_delaying = is_delaying
+            self._ingress.wake_from_bytes = self._target_bytes if is_delaying else 0

@@ -15,6 +15,7 @@ from typing import Protocol
 from fastkv._core.codes import RESULT_BYTES, FrameFlag, Status
 from fastkv._core.frontend.replies import Waiters, count_results
 from fastkv._core.log.entry import EntryBatch
+from fastkv.support.invariants import require
 
 REPLY_BYTES = 1 << 20
 """Results are sent before the batch is complete once their payloads reach this size. Most results have no payload."""
@@ -137,6 +138,13 @@ class ProposalQueue:
             failed += self._fail(queue.popleft(), applied_index, Status.OUTCOME_UNKNOWN)
         return failed
 
+    def check_invariants(self) -> None:
+        """Check that the proposals are in the order of the log."""
+        last_index = 0
+        for proposal in self._queue:
+            require(last_index < proposal.first_index <= proposal.last_index, "each entry belongs to one proposal")
+            last_index = proposal.last_index
+
     @staticmethod
     def _fail(proposal: Proposal, applied_index: int, status: int) -> int:
         start = max(0, applied_index + 1 - proposal.first_index)
@@ -219,3 +227,12 @@ class ForwardTable:
             failed += forwarded.batch.count - forwarded.answered
             forwarded.waiters.fail(Status.OUTCOME_UNKNOWN, forwarded.answered)
         return failed
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check what is true between any two events. Unless `thorough`, skip the checks that visit every batch."""
+        require(bool(self._sent) or self.nbytes == 0, "answered batches have freed their memory")
+        if thorough:
+            sent = self._sent.values()
+            require(self.nbytes == sum([each.batch.nbytes for each in sent]), "the forwarded size is the batches' sum")
+            for each in sent:
+                require(each.answered < each.batch.count == len(each.waiters), "each forwarded write has one waiter")

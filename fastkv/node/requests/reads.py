@@ -99,6 +99,24 @@ class ReadPath:
         """Whether a read waits for the next `expire`."""
         return bool(self._postponed) or (self._request is not None and self._request.refused)
 
+    @property
+    def can_start(self) -> bool:
+        """Whether the reads in the ingress could get a round now, or be served by the lease."""
+        is_applied = self._raft.applied_index >= self._raft.commit_index
+        return self._request is None and is_applied and not self._time.is_standby
+
+    @property
+    def can_serve(self) -> bool:
+        """Whether `serve` has anything to do."""
+        if self._confirmed and not self._machine.is_applying:
+            for index, _, _, ticket in self._confirmed:
+                if self._is_ready(index, ticket):
+                    return True
+        return False
+
+    def _is_ready(self, index: int, ticket: int) -> bool:
+        return index <= self._raft.applied_index and (not ticket or ticket <= self._machine.disk_reader.done)
+
     def confirm(self, serve: Callable[[], None], fail: Callable[[int], None]) -> None:
         """Call `serve` after a read round, or `fail` with a status. `serve` must not read keys."""
         if self._time.is_standby:
@@ -169,11 +187,10 @@ class ReadPath:
         """Serve every confirmed batch whose read index is applied."""
         if not self._confirmed or self._machine.is_applying:
             return
-        fetches, applied_index = self._machine.disk_reader, self._raft.applied_index
         waiting = []
         for confirmed in self._confirmed:
             index, batch, deadline, ticket = confirmed
-            if index > applied_index or (ticket and ticket > fetches.done):
+            if not self._is_ready(index, ticket):
                 waiting.append(confirmed)
             elif (rest := self._serve(batch, deadline)) is not None:
                 waiting.append(rest)
@@ -221,14 +238,14 @@ class ReadPath:
     def serve_by_lease(self, now: int) -> None:
         """Serve lease reads without a round: those that request it, or all of them with `lease_reads`.
 
-        The lease is checked after this pump has applied all committed entries, and the state does not change until the
-        reads are served. A process pause in between is therefore harmless (thesis 6.4.1).
+        The lease is checked after this iteration has applied all committed entries, and the state does not change until
+        the reads are served. A process pause in between is therefore harmless (thesis 6.4.1).
         """
         ingress = self._ingress
         if not ingress.reads_waiting:
             return
         if not self.has_lease():
-            self.start(now)     # it may have expired during this pump
+            self.start(now)     # it may have expired during this iteration
         else:
             batch = ingress.take_reads() if self._parameters.lease_reads else ingress.take_lease_reads()
             if batch is not None:

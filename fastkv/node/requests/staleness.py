@@ -69,7 +69,7 @@ class StalenessTracker:
 
     @property
     def has_news(self) -> bool:
-        """Whether to publish between pumps. The ingress counts on by itself, so waiting only overstates the age."""
+        """Whether to publish between iterations. The ingress counts on, so waiting only overstates the age."""
         if self._raft.leader_state is None:     # each read round has a heartbeat
             return self._current_ns - self._published_current_ns >= self._backlog_ns // 4
         return not self.is_published

@@ -4,9 +4,9 @@ A watch first catches up from the node's history, one chunk at a time. It is the
 they are applied, in a group with all watches that have the same filter. The changes of one revision are delivered
 together. A slow watcher never blocks the node: its watch is terminated, with the revision after which to resume.
 
-Notifications wait in a queue, and each pump sends a limited number. Events for a group are merged while they wait, so
-the queue keeps up with any rate of writes. Each group has its own copy of an event. If the copies would take too much
-memory, the remaining groups catch up from the history again, one watch at a time.
+Notifications wait in a queue, and each iteration sends a limited number. Events for a group are merged while they wait,
+so the queue keeps up with any rate of writes. Each group has its own copy of an event. If the copies would take too
+much memory, the remaining groups catch up from the history again, one watch at a time.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from fastkv.shard_map import slot_of, slot_of_range
 
 CATCH_UP_CHUNK_BYTES = 256 << 10
 """The bytes of history that are scanned for one watch at a time."""
-CATCH_UP_CHUNKS_PER_PUMP = 16
-"""The maximum chunks that are scanned in one pump, over all watches. They take a few milliseconds."""
-NOTIFICATIONS_PER_PUMP = 500
+CATCH_UP_CHUNKS_PER_ITERATION = 16
+"""The maximum chunks that are scanned in one iteration, over all watches. They take a few milliseconds."""
+NOTIFICATIONS_PER_ITERATION = 500
 """Each may cost a system call, so this many take about ten milliseconds."""
 NOTIFICATION_BYTES = 32 << 10
 """A larger notification counts as several."""
 MERGED_BYTES = 256 << 10
 """Waiting events are merged up to this size."""
 MAX_QUEUED_BYTES = 32 << 20
-"""Above this size, the queue is drained regardless of the limit per pump."""
+"""Above this size, the queue is drained regardless of the limit per iteration."""
 MAX_COLLECTED_BYTES = 64 << 20
-"""The events that one pump encodes for all groups together."""
+"""The events that one iteration encodes for all groups together."""
 PROGRESS_TURNS = 40
 """Watches get their progress notifications in this many turns, so that events never wait behind all of them."""
 
@@ -193,7 +193,7 @@ class WatchRegistry:
                 watch.delivered_revision = self._synced_revision
             self._all.add(watch)
             if wants_progress:      # consecutive watches share a turn, and often the system call that notifies them
-                watch.turn = self._turns_given // NOTIFICATIONS_PER_PUMP % PROGRESS_TURNS
+                watch.turn = self._turns_given // NOTIFICATIONS_PER_ITERATION % PROGRESS_TURNS
                 self._turns_given += 1
                 self._by_turn[watch.turn][watch] = None
             self._catching_up[watch] = None
@@ -287,8 +287,8 @@ class WatchRegistry:
         self._queued_bytes += _memory_bytes(delivery)
 
     def _send_queued(self) -> None:
-        """Send one pump's share of the queued notifications."""
-        budget, queue = NOTIFICATIONS_PER_PUMP, self._queue
+        """Send one iteration's share of the queued notifications."""
+        budget, queue = NOTIFICATIONS_PER_ITERATION, self._queue
         while self._closed and budget > 0:
             watch, revision = self._closed.popitem()
             watch.notify(Status.WATCH_ENDED, revision, b"")
@@ -326,7 +326,7 @@ class WatchRegistry:
 
     def _catch_up_all(self) -> None:
         """Catch up the watches one at a time, so that a watch with a short backlog is not slowed by all others."""
-        chunks, history = CATCH_UP_CHUNKS_PER_PUMP, self._machine.history
+        chunks, history = CATCH_UP_CHUNKS_PER_ITERATION, self._machine.history
         for watch in list(self._catching_up):
             while watch in self._catching_up and watch.unread() <= CATCH_UP_CHUNK_BYTES:  # let the client drain first
                 if chunks <= 0:
@@ -355,7 +355,7 @@ class WatchRegistry:
             watch.delivered_revision = revision
         if past.stopped_at:     # the history has omitted a previous value that the watch wants
             self._terminate(watch, Status.COMPACTED, past.stopped_at)
-            return CATCH_UP_CHUNKS_PER_PUMP
+            return CATCH_UP_CHUNKS_PER_ITERATION
         return 1 + len(events) // (2 * CATCH_UP_CHUNK_BYTES)
 
     def _join(self, watch: Watch) -> None:
@@ -425,7 +425,7 @@ class WatchRegistry:
         self._send_queued()
 
     def stop(self) -> None:
-        """Terminate and notify all watches now, because no pump will follow."""
+        """Terminate and notify all watches now, because no iteration will follow."""
         self.close()
         while self._closed:
             self._send_queued()

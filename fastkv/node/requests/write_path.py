@@ -33,6 +33,7 @@ from fastkv.node.requests.pending_writes import (
 from fastkv.node.requests.sequencer import Sequencer
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 from fastkv.raft_log_types import Segment
+from fastkv.support.invariants import require
 from fastkv.wire.peer import encode_forward
 
 
@@ -320,3 +321,17 @@ class WritePath:
         self._proposals.fail_all(self._raft.applied_index, Status.OUTCOME_UNKNOWN)
         self._forwards.fail_matching(lambda forwarded: True)
         self.refuse_waiting(Status.SHUTTING_DOWN)
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check what is true between any two events. Unless `thorough`, skip the checks that visit every batch."""
+        require(bool(self._waiting) or self._waiting_bytes == 0, "batches that have left the queue have freed it")
+        require(self._machine.is_applying or not len(self._results), "each result is delivered at once")
+        self._forwards.check_invariants(thorough=thorough)
+        if thorough:
+            self._proposals.check_invariants()
+            queued_bytes = sum([each.batch.nbytes for each in self._waiting])
+            require(self._waiting_bytes == queued_bytes, "the size of the queue is the sum of its batches")
+            for each in self._waiting:
+                receiver = each.waiters
+                awaited = receiver.missing if isinstance(receiver, RemoteReceiver) else len(receiver)
+                require(awaited == each.batch.count, "each queued write has one waiter")

@@ -76,7 +76,7 @@ class ShardService:
         """The version of the users in that description."""
         self.on_change = node.shard.on_change
         self.on_change.append(self._follow_record)
-        node.admin_handlers["shard"] = lambda request, deliver: spawn(self._execute(request, deliver))
+        node.add_admin_handler("shard", lambda request, deliver: spawn(self._execute(request, deliver)))
         node.commands.relay = topology.publish
         node.commands.engine.set_redirect(self.redis_error)
         self._follow_record()

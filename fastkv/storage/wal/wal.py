@@ -45,6 +45,7 @@ from fastkv.storage.wal.read import limit_size, read_extent
 from fastkv.storage.wal.recovery import ScanResult, repair, scan, with_repair_hint
 from fastkv.storage.wal.seal import write_seal
 from fastkv.storage.wal.segments import SegmentFile, SegmentPreparer, create_first_segment, remove_leftovers
+from fastkv.support.invariants import require
 
 FIRST_SEGMENT = 1
 RETRY_S = 1.0
@@ -343,6 +344,16 @@ class Wal:
         self._quiet_ticks += ticks
         if self._quiet_ticks >= SEAL_AFTER_TICKS and self._sealed_ticket != self._ticket == self._writer.durable_ticket:
             self._seal()
+
+    def check_invariants(self) -> None:
+        """Check what is true between any two calls."""
+        index, current = self._index, self._current
+        require(self._writer.durable_ticket <= self._ticket, "only written records are durable")
+        require(index.base_index <= index.last_index, "the log's base precedes its entries")
+        require(index.last_term <= self._hard_state.term, "a term is written before its entries")
+        require(self._offset <= current.capacity, "records end within their segment")
+        require(self._segments[-1] is current, "records go to the newest segment")
+        require(current.segment_id - self.first_segment == len(self._segments) - 1, "no segment is missing")
 
     # -- space ---------------------------------------------------------------------------------------------------------
 

@@ -136,7 +136,7 @@ def test_pending_responses_are_sent_after_the_client_stops_sending(api: HttpApi)
     def answer_and_end_in_one_iteration() -> None:
         (protocol,) = api.server.connections
         protocol.data_received(get("/kv/a") + get("/kv/b"))
-        api.node.runtime.node.pump()
+        api.node.runtime.node.run_iteration()
         assert protocol.eof_received(), "the loop closes the connection, with what was not written yet"
 
     with api.connect() as connection:

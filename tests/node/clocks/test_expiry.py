@@ -35,12 +35,12 @@ def leader() -> Bench:
 
 def test_a_write_with_a_ttl_waits_until_the_time_is_known(leader: Bench) -> None:
     answers = put(leader, 100)
-    leader.node.pump()
+    leader.node.run_iteration()
     wakes = leader.wakes
-    leader.node.pump()
+    leader.node.run_iteration()
     assert leader.wakes == wakes, "nothing can be done about it before the next tick"
     plain = leader.put(b"plain")
-    leader.node.pump()
+    leader.node.run_iteration()
     acknowledge(leader)
     assert kinds(leader) == [Kind.ENTRY_PUT], "others need not wait"
     assert len(plain) == 1
@@ -78,7 +78,7 @@ def test_due_keys_expire_once_and_in_the_same_tick(leader: Bench) -> None:
     receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
-    leader.node.pump()
+    leader.node.run_iteration()
     acknowledge(leader)
     leader.clock_ns += 99_000_000
     leader.ticks(1)
@@ -97,14 +97,14 @@ def test_a_command_after_the_deadline_does_not_find_the_key(leader: Bench) -> No
     receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
-    leader.node.pump()
+    leader.node.run_iteration()
     acknowledge(leader)
     leader.wire.sent.clear()
     leader.clock_ns += 101_000_000      # and there was no tick since
     answers = [leader.ask(Opcode.GET_AND_DELETE, encode_command(Kind.ENTRY_GET_AND_DELETE, b"k")) for _ in range(2)]
-    leader.node.pump()
+    leader.node.run_iteration()
     leader.put(b"plain")
-    leader.node.pump()
+    leader.node.run_iteration()
     ends = [Kind.ENTRY_TIME, *[Kind.ENTRY_GET_AND_DELETE] * 2, Kind.ENTRY_PUT]
     assert kinds(leader) == ends, "the time is written down once"
     acknowledge(leader)
@@ -117,7 +117,7 @@ def test_a_transferring_leader_writes_neither_the_time_nor_the_command(leader: B
     leader.node.raft.transfer("node-2")
     last_index = leader.node.raft.log.last_index
     answers = put(leader, 100)
-    leader.node.pump()
+    leader.node.run_iteration()
     assert TIMEOUT_NOW in [message.kind for message in leader.wire.messages()]
     assert leader.node.raft.log.last_index == last_index
     assert answers == []

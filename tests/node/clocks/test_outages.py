@@ -9,8 +9,7 @@ import pytest
 from fastkv._core.codes import Kind, LeaseOp, Opcode
 from fastkv._core.log.command import encode_command
 from fastkv.node.clocks.outages import MARK_INTERVAL_MS
-from fastkv.raft import LEADER, Message
-from fastkv.raft.messages import HEARTBEAT
+from fastkv.raft import LEADER
 from fastkv.wire.transactions import encode_lease_argument
 from tests.node.conftest import Bench
 
@@ -47,8 +46,8 @@ def bench():
 def lose_leadership(bench, duration_ms):
     """Let the node be without a leader for at least this long, and elect itself again. Return how long that took."""
     began_ms, raft = bench.node.time.now_ms, bench.node.raft
-    raft.step(Message(HEARTBEAT, "node-1", "node-1", raft.term + 1))
-    bench.node.pump()
+    raft.become_follower(raft.term + 1, "")
+    bench.node.run_iteration()
     assert raft.role != LEADER
     bench.clock_ns += duration_ms * 1_000_000
     while not bench.node.time.can_propose:

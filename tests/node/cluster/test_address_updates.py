@@ -6,7 +6,7 @@ import pytest
 
 from fastkv.raft import Member
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, receive_status
+from tests.node.peers import acknowledge, receive_status, set_membership
 
 OLD, NEW, MAPPED = "old:9001", "new:9001", "gate:31001"
 
@@ -16,8 +16,8 @@ def leader() -> Bench:
     bench = Bench(("node-1", "node-2", "node-3"))
     raft = bench.node.raft
     for disk, node_id in enumerate(("node-1", "node-2", "node-3"), 1):
-        raft.membership = raft.membership.with_member(Member(node_id, f"{node_id}:9001", f"{node_id}:8081", disk))
-    raft.membership = raft.membership.with_member(Member("node-2", OLD, "old:8081", 2))
+        set_membership(raft, raft.membership.with_member(Member(node_id, f"{node_id}:9001", f"{node_id}:8081", disk)))
+    set_membership(raft, raft.membership.with_member(Member("node-2", OLD, "old:8081", 2)))
     bench.lead()
     return bench
 

@@ -24,7 +24,7 @@ ADD = {"do": "add", "id": "node-4", "raft": "there:4", "http": "there:84", "vote
 def ask(bench: Bench, request: dict[str, Any]) -> Answers:
     answers: Answers = []
     bench.node.admin(request, lambda status, answer: answers.append((status, answer)))
-    bench.node.pump()
+    bench.node.run_iteration()
     return answers
 
 
@@ -189,19 +189,19 @@ def test_a_follower_asks_the_leader_and_relays_its_answer(three: Bench) -> None:
     answers = ask(three, ADD)
     ((to, (_, _, request_id, body)),) = three.wire.take(Opcode.ADMIN)
     assert (to, orjson.loads(body)) == ("node-2", ADD)
-    three.node.peer_frame("node-3", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # not whom we asked
+    three.node.peers.handle_frame("node-3", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # not whom we asked
     assert answers == []
-    three.node.peer_frame("node-2", Opcode.ADMIN_REPLY, Status.CHANGE_REFUSED, request_id, b'{"error":"no"}')
+    three.node.peers.handle_frame("node-2", Opcode.ADMIN_REPLY, Status.CHANGE_REFUSED, request_id, b'{"error":"no"}')
     assert answers == [(Status.CHANGE_REFUSED, {"error": "no"})]
-    three.node.peer_frame("node-2", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # once is enough
+    three.node.peers.handle_frame("node-2", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # once is enough
     assert len(answers) == 1
 
 
 def test_a_node_learns_of_its_own_removal_from_a_peer_that_rejects_it(three: Bench) -> None:
     three.follow("node-2")
     own, other = ask(three, {"do": "remove", "id": "node-1"}), ask(three, {"do": "remove", "id": "node-3"})
-    three.node.refused_by("node-2", Status.REMOVED, "node-1 was removed from the cluster")
-    three.node.peer_lost("node-2")
+    three.node.peers.refused_by("node-2", Status.REMOVED, "node-1 was removed from the cluster")
+    three.node.peers.lost("node-2")
     assert [(status, sorted(roles(answer))) for status, answer in own] == [(Status.OK, ["node-2", "node-3"])]
     assert [status for status, _ in other] == [Status.OUTCOME_UNKNOWN]
     assert len(three.removed) == 1
@@ -219,14 +219,14 @@ def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench)
     assert answers == [], "the second half is not committed"
     three.receive(Message(HEARTBEAT, "node-3", "node-1", 2, index=2, commit=2))
     three.sync()
-    three.node.peer_lost("node-2")
+    three.node.peers.lost("node-2")
     assert [(status, sorted(roles(answer))) for status, answer in answers] == [(Status.OK, ["node-1", "node-3"])]
 
 
 def test_a_lost_response_is_an_unknown_outcome(three: Bench) -> None:
     three.follow("node-2")
     lost, late = ask(three, ADD), ask(three, ADD)
-    three.node.peer_lost("node-2")
+    three.node.peers.lost("node-2")
     assert [status for status, _ in lost + late] == [Status.OUTCOME_UNKNOWN] * 2
     three.follow("node-2")
     late = ask(three, ADD)
@@ -237,7 +237,7 @@ def test_a_lost_response_is_an_unknown_outcome(three: Bench) -> None:
 def test_the_leader_answers_another_node(three: Bench) -> None:
     three.lead()
     (frame,) = FrameReader(1 << 20).feed(encode_frame(Opcode.ADMIN, 0, 0, 7, orjson.dumps({"do": "members"})))
-    three.node.peer_frame("node-2", frame[0], frame[2], frame[3], frame[4])
+    three.node.peers.handle_frame("node-2", frame[0], frame[2], frame[3], frame[4])
     ((to, (_, status, request_id, body)),) = three.wire.take(Opcode.ADMIN_REPLY)
     assert (to, status, request_id) == ("node-2", Status.OK, 7)
     assert sorted(roles(orjson.loads(body))) == ["node-1", "node-2", "node-3"]
@@ -247,7 +247,7 @@ def test_the_leader_answers_another_node(three: Bench) -> None:
 def test_a_malformed_request_frame_closes_the_link(three: Bench, body: bytes) -> None:
     three.lead()
     with pytest.raises(ValueError, match=r".+"):
-        three.node.peer_frame("node-2", Opcode.ADMIN, 0, 7, body)
+        three.node.peers.handle_frame("node-2", Opcode.ADMIN, 0, 7, body)
 
 
 def test_requests_map_to_membership_changes() -> None:

@@ -27,7 +27,8 @@ def test_a_change_waits_for_the_first_entry(three: Bench) -> None:
     assert outcome == [Status.OK]
 
 
-def test_the_change_is_refused_if_permissions_changed_while_it_waited(three: Bench) -> None:
+def test_the_change_is_refused_if_permissions_changed_while_it_waited() -> None:
+    three = Bench(("node-1", "node-2", "node-3"), checks_every_event=False)     # no command pins its state
     three.lead()
     first = change_rules(three)
     three.machine.is_pinned = True

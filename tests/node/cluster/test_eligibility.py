@@ -36,7 +36,7 @@ def alive(bench: Bench, ticks: int) -> None:
 def put_on_the_others_disks(bench: Bench) -> list[Answer]:
     """A write that this node's own disk does not answer for."""
     answers = bench.put(b"k")
-    bench.node.pump()
+    bench.node.run_iteration()
     receive_from_both(bench, index=bench.node.raft.log.last_index)
     return answers
 
@@ -126,7 +126,7 @@ def test_a_follower_with_a_stalled_disk_does_not_campaign(three: Bench) -> None:
 def test_a_leader_whose_disk_is_no_slower_than_the_others_stays_leader(three: Bench) -> None:
     three.lead()
     three.put(b"k")
-    three.node.pump()
+    three.node.run_iteration()
     alive(three, 2 * PATIENCE)          # they are there, and have not got it on their disks either
     assert told_to_campaign(three) == []
     assert three.node.raft.role == LEADER
@@ -143,7 +143,7 @@ def test_a_drained_leader_transfers_and_holds_writes_for_its_successor(three: Be
     alive(three, 1)
     assert told_to_campaign(three) == ["node-3"]
     answers = three.put(b"k")
-    three.node.pump()
+    three.node.run_iteration()
     assert answers == []
     assert done == []
     three.follow("node-3", three.node.raft.term + 1)
@@ -188,7 +188,7 @@ def says(bench: Bench, peer: str, *, room: bool) -> None:
         "role": FOLLOWER, "term": 1, "commit": 1, "applied": 1, "leader": "node-1", "raft": "h:1", "http": "h:2",
         "hashes": [], "disks": {}, "room": room,
     }  # fmt: skip
-    bench.node.peer_frame(peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(said))
+    bench.node.peers.handle_frame(peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(said))
 
 
 def test_a_leader_with_a_full_disk_transfers_to_a_member_with_free_space(three: Bench) -> None:
@@ -211,7 +211,7 @@ def test_a_leader_stays_if_most_disks_are_full(three: Bench, room: bool) -> None
     assert told_to_campaign(three) == []
     assert three.node.raft.role == LEADER
     answers = three.put(b"k")
-    three.node.pump()
+    three.node.run_iteration()
     assert [answer[0] for answer in answers] == [Status.NO_SPACE]
 
 

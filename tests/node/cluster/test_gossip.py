@@ -17,6 +17,7 @@ pytestmark = pytest.mark.interpreted
 
 PARAMETERS = NodeParameters(
     node_id="node-1", disk=1, tick_ms=5.0, request_timeout_ticks=1, leader_wait_ticks=1, read_retry_ticks=1,
+    value_limit_bytes=1, open_limit_bytes=1,
     status_ticks=100, status_expiry_ticks=300, waiting_limit_bytes=1, log_memory_bytes=1, snapshot_log_bytes=1,
     snapshot_chunk_bytes=1, snapshot_window_bytes=1, snapshot_timeout_ticks=1,
 )  # fmt: skip

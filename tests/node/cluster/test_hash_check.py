@@ -63,27 +63,27 @@ def test_old_indexes_are_discarded() -> None:
 
 def test_a_node_with_an_alarm_serves_nothing_and_does_not_lead(three: Bench) -> None:
     three.lead()
-    three.node._hash_checker.alarm = "this node's state differs"
+    three.node.parts.hash_checker.alarm = "this node's state differs"
     read, write = three.get(b"k"), three.put(b"k")
     three.ticks(1)
     assert three.node.raft.transferee
     read, write = three.get(b"k"), three.put(b"k")
-    three.node.pump()
+    three.node.run_iteration()
     assert [answer[0] for answer in read + write] == [Status.CORRUPT_STATE] * 2
 
 
 def test_an_alarm_starts_and_ends_within_the_same_iteration_as_its_cause(single: Bench) -> None:
     single.lead()
     single.put(b"k")
-    single.node.pump()
+    single.node.run_iteration()
     single.sync()
     single.node.mark_corrupt("its store is not whole")
-    single.node.pump()
+    single.node.run_iteration()
     answer = single.get(b"k")
-    single.node.pump()
+    single.node.run_iteration()
     assert answer[0][0] == Status.CORRUPT_STATE
-    single.node._hash_checker.reset()      # a snapshot has taken its place
-    single.node.pump()
+    single.node.parts.hash_checker.reset()      # a snapshot has taken its place
+    single.node.run_iteration()
     answer = single.get(b"k", Consistency.STALE_READ)
-    single.node.pump()
+    single.node.run_iteration()
     assert answer[0][0] == Status.OK

@@ -17,7 +17,7 @@ from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.counter import decode_number, encode_number
 from fastkv.wire.transactions import Compare, encode_transaction, get_step
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, receive_status
+from tests.node.peers import acknowledge, receive_status, set_membership
 
 
 @pytest.fixture
@@ -63,7 +63,7 @@ def test_not_raised_on_an_outdated_status(leader: Bench) -> None:
 @pytest.mark.parametrize(("disk", "version"), [(0, 2), (3, 1)], ids=["never connected", "down"])
 def test_only_a_member_that_has_connected_holds_the_version_back(leader: Bench, disk: int, version: int) -> None:
     raft = leader.node.raft
-    raft.membership = raft.membership.with_member(Member("node-3", disk=disk))
+    set_membership(raft, raft.membership.with_member(Member("node-3", disk=disk)))
     receive_status(leader, "node-2", protocol=2)
     leader.ticks(1)
     assert leader.node.versions.in_log == version
@@ -71,7 +71,7 @@ def test_only_a_member_that_has_connected_holds_the_version_back(leader: Bench, 
 
 def test_a_learner_counts_too(leader: Bench) -> None:
     raft = leader.node.raft
-    raft.membership = raft.membership.with_member(Member("node-4", "x:1", disk=9))
+    set_membership(raft, raft.membership.with_member(Member("node-4", "x:1", disk=9)))
     for other in ("node-2", "node-3"):
         receive_status(leader, other, protocol=2)
     leader.ticks(1)
@@ -117,7 +117,7 @@ def test_a_node_stops_if_the_cluster_version_exceeds_its_own(leader: Bench) -> N
     for other in ("node-2", "node-3"):
         receive_status(leader, other, protocol=3)
     leader.node.raft.change(RaiseVersion(3))        # as by a leader of a later release
-    leader.node.pump()
+    leader.node.run_iteration()
     with pytest.raises(NewerVersion, match="a cluster that uses protocol version 3, but this node"):
         acknowledge(leader)
 
@@ -132,16 +132,16 @@ def test_a_node_does_not_start_if_the_cluster_version_exceeds_its_own() -> None:
 
 
 def meet(bench: Bench, node_id: str, version: int) -> None:
-    assert bench.node.handle_hello(node_id, int(node_id[-1]), "")[0] == Status.OK
+    assert bench.node.peers.handle_hello(node_id, int(node_id[-1]), "")[0] == Status.OK
     receive_status(bench, node_id, protocol=version)
-    bench.node.pump()
+    bench.node.run_iteration()
 
 
 @pytest.mark.parametrize("version", [1, PROTOCOL_VERSION - 1, PROTOCOL_VERSION])
 def test_the_first_entry_has_the_version_that_all_members_support(version: int) -> None:
     bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
     assert bench.node.status().cluster_version == PROTOCOL_VERSION
-    bench.node.campaign()
+    bench.node.peers.campaign()
     bench.ticks(100)
     meet(bench, "node-2", PROTOCOL_VERSION)
     assert not bench.wire.messages(), "node-3 may be starting"
@@ -159,9 +159,9 @@ def test_a_majority_starts_a_new_cluster_after_a_wait(version: int) -> None:
     bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
     if version < PROTOCOL_VERSION:
         meet(bench, "node-3", version)
-    bench.ticks(bench.node.parameters.status_expiry_ticks + 1)
+    bench.ticks(bench.node.parts.parameters.status_expiry_ticks + 1)
     meet(bench, "node-2", PROTOCOL_VERSION)
-    bench.ticks(bench.node.parameters.leader_wait_ticks // 3)
+    bench.ticks(bench.node.parts.parameters.leader_wait_ticks // 3)
     bench.lead()
     bench.ticks(2)
     assert (bench.node.versions.cluster, bench.node.versions.in_log) == (version, version)
@@ -171,7 +171,7 @@ def test_requests_before_the_first_election_get_the_newest_version() -> None:
     bench = Bench(("node-1",), cluster_version=0)
     session, counter = bench.ask(Opcode.SESSION, bytes([OPEN_SESSION]) + bytes(7)), add(bench, 5)
     push = bench.redis(b"rpush", b"queue", b"job")
-    bench.node.pump()
+    bench.node.run_iteration()
     bench.lead()
     for _ in range(3):
         bench.ticks(1)
@@ -185,7 +185,7 @@ def test_redis_commands_wait_for_an_older_leader_to_leave_version_1() -> None:
     bench.node.commands.on_old_cluster = passed.append
     for expected in False, True:       # a cluster that stays at that version is served after the wait
         bench.redis(b"rpush", b"queue", b"job")
-        for _ in range(bench.node.parameters.leader_wait_ticks * 2 // 3):
+        for _ in range(bench.node.parts.parameters.leader_wait_ticks * 2 // 3):
             bench.follow()
             bench.ticks(1)
         assert bool(passed) == expected
@@ -208,14 +208,14 @@ def young() -> Bench:
 
 def test_an_operation_that_timed_out_waiting_was_not_done(young: Bench) -> None:
     answers = add(young, 5)
-    young.ticks(young.node.parameters.leader_wait_ticks + 1)
+    young.ticks(young.node.parts.parameters.leader_wait_ticks + 1)
     young.sync()
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
 
 
 def test_an_operation_at_its_wait_limit_runs_if_it_is_now_supported(young: Bench) -> None:
     answers = add(young, 5)
-    for _ in range(young.node.parameters.leader_wait_ticks - 1):
+    for _ in range(young.node.parts.parameters.leader_wait_ticks - 1):
         young.ticks(1)
         acknowledge(young)
     for follower in young.node.raft.peers:

@@ -26,7 +26,7 @@ def pass_time(three: Bench, ticks: int, *replying: str) -> None:
 
 def allowed_bytes(three: Bench) -> int:
     node = three.node
-    return node._admission.catch_up_limit_bytes(node.now, keeps_log=node._catch_up.keeps_log)
+    return node.parts.admission.catch_up_limit_bytes(node.parts.ticks.now, keeps_log=node.parts.catch_up.keeps_log)
 
 
 @pytest.fixture
@@ -42,14 +42,14 @@ def silent(three: Bench) -> Bench:
 def test_nothing_more_is_kept_for_a_member_that_died_while_it_was_up_to_date(three: Bench) -> None:
     three.lead()
     pass_time(three, three.node.raft.parameters.election_ticks, "node-3")
-    three.node.peer_lost("node-3")
+    three.node.peers.lost("node-3")
     three.put(b"missed")
     pass_time(three, 2 * three.node.raft.parameters.election_ticks)
     assert not allowed_bytes(three)
 
 
 def test_a_silent_member_is_given_up_unless_it_is_busy(silent: Bench) -> None:
-    half = SILENT_TIMEOUTS * silent.node.parameters.snapshot_timeout_ticks // 2
+    half = SILENT_TIMEOUTS * silent.node.parts.parameters.snapshot_timeout_ticks // 2
     pass_time(silent, half)
     silent.receive(Message(BUSY, "node-3", "node-1", 0))
     pass_time(silent, half + half // 2)
@@ -68,6 +68,6 @@ def test_nothing_more_is_kept_once_the_member_has_caught_up(silent: Bench) -> No
 def test_a_silent_member_gets_only_what_the_disk_can_spare(silent: Bench, free_mib: int, allowed: int) -> None:
     usage = DiskUsage(1000 * MIB, free_mib * MIB, reserved_bytes=0, reusable_bytes=0, store_bytes=0)
     silent.node.disk_budget._disk = SimpleNamespace(usage=usage, reserve=lambda nbytes, leave_bytes: None)
-    silent.node._admission.update(silent.node.now)
+    silent.node.parts.admission.update(silent.node.parts.ticks.now)
     assert allowed_bytes(silent) == allowed
-    assert not silent.node._admission.awaits_follower(silent.node.now), "writers do not wait for it"
+    assert not silent.node.parts.admission.awaits_follower(silent.node.parts.ticks.now), "writers do not wait for it"

@@ -46,7 +46,7 @@ def test_a_page_continues_from_the_disk_into_memory(single: Bench) -> None:
         single.sync()
         single.sync()
     single.put(b"newest")
-    single.node.pump()
+    single.node.run_iteration()
     log = single.node.raft.log
     log.evict(log.last_index - 1)
     indexes = [line["index"] for line in describe_entries(single.node.entries(1, 1 << 20, 100))]

@@ -50,7 +50,7 @@ def test_entries_stay_in_memory_until_every_member_has_them(three):
     raft = three.node.raft
     three.lead()
     three.put(b"k", b"kept for who lags")
-    three.node.pump()
+    three.node.run_iteration()
     three.sync()
     for follower, kept in (("node-2", True), ("node-3", False)):
         three.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=2))

@@ -28,14 +28,14 @@ class Cluster(Bench):
         self.step(20)
 
     def step(self, count=1, *, stores=True, long_work=False):
-        """Let ticks pass, with one pump for each. `stores` completes checkpoints; the followers report `long_work`."""
+        """Let ticks pass, with an iteration each. `stores` completes checkpoints; followers report `long_work`."""
         raft = self.node.raft
         for _ in range(count):
             self.clock_ns += 5_000_000
             self.node.tick()
             for peer, limits in self.limits.items():
                 status = status_of(limits=list(limits), long_work=long_work)
-                self.node.peer_frame(peer, Opcode.PEER_STATUS, 0, 0, status)
+                self.node.peers.handle_frame(peer, Opcode.PEER_STATUS, 0, 0, status)
                 raft.step(Message(APPEND_REPLY, peer, "node-1", 1, index=raft.log.last_index))
                 raft.step(Message(HEARTBEAT_REPLY, peer, "node-1", 1))
             while self.store.jobs:

@@ -32,13 +32,13 @@ def statuses(bench: Bench) -> list[int]:
 def test_a_write_admitted_under_old_rules_is_not_done(leader: Bench) -> None:
     outcome = change_rules(leader)
     answers = leader.ask(Opcode.PUT, PUT)
-    leader.node.pump()
+    leader.node.run_iteration()
     assert answers == [], "it waits until the rules are settled"
     acknowledge(leader)
     assert outcome == [Status.OK]
     assert [answer[0] for answer in answers] == [Status.OVERLOADED]
     again = leader.ask(Opcode.PUT, PUT)
-    leader.node.pump()
+    leader.node.run_iteration()
     acknowledge(leader)
     assert [answer[0] for answer in again] == [Status.OK]
 
@@ -65,17 +65,17 @@ def test_a_follower_rejects_such_a_write_once_it_has_the_new_rules(three: Bench,
     three.node.guard.auth_required = True
     rules = Kind.ENTRY_RULES, bytes(8) + AuthDocument().encode()
     answers = three.put(b"k")
-    three.node.pump()
+    three.node.run_iteration()
     ((_, (_, _, forward_id, _)),) = three.wire.take(Opcode.FORWARD)
     if applies == "before":
         append(three, rules, commit=1)
-    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.PERMISSION_DENIED, forward_id, b"")
+    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.PERMISSION_DENIED, forward_id, b"")
     three.ticks(2)
     assert bool(answers) == (applies == "before")
     if applies == "after":
         append(three, rules, commit=1)
         assert answers
-    for _ in range(three.node.parameters.leader_wait_ticks):
+    for _ in range(three.node.parts.parameters.leader_wait_ticks):
         three.receive(Message(HEARTBEAT, "node-2", "node-1", 1))
         three.ticks(1)
     assert [answer[0] for answer in answers] == [Status.NO_LEADER if applies == "never" else Status.OVERLOADED]
@@ -98,12 +98,12 @@ def test_an_admin_request_admitted_under_other_rules_is_rejected(leader: Bench) 
     change_rules(leader)
     acknowledge(leader)
     for request in (b'{"do": "rules", "set": "user", "name": "intruder"}', b'{"do": "transfer", "to": "node-2"}'):
-        leader.node.peer_frame("node-2", Opcode.ADMIN, former, 7, request)
+        leader.node.peers.handle_frame("node-2", Opcode.ADMIN, former, 7, request)
         assert [frame[1] for _, frame in leader.wire.take(Opcode.ADMIN_REPLY)] == [Status.CHANGE_REFUSED]
 
 
 def test_a_write_admitted_just_before_new_rules_does_not_get_their_stamp(leader: Bench) -> None:
     answers = leader.ask(Opcode.PUT, PUT)
-    leader.node._auth_changed()
-    leader.node.pump()
+    leader.node.parts.auth_changed()
+    leader.node.run_iteration()
     assert [answer[0] for answer in answers] == [Status.OVERLOADED]

@@ -19,7 +19,7 @@ def leader():
     bench.node.raft.is_contended = True
     for _ in range(SMALL_BATCH_WRITES + 1):
         bench.put(b"first")
-    bench.node.pump()
+    bench.node.run_iteration()
     assert in_flight(bench) == 1
     return bench
 
@@ -33,7 +33,7 @@ def test_writes_of_several_iterations_become_one_batch(leader):
     wakes, answers = leader.wakes, []
     for key in (b"a", b"b", b"c"):
         answers.append(leader.put(key))
-        leader.node.pump()
+        leader.node.run_iteration()
     assert (in_flight(leader), leader.wakes) == (1, wakes)
     acknowledge(leader)
     assert [run.batch.count for run in leader.node.entries(leader.node.machine.applied_index, 1000, 10)][-1] == 3
@@ -44,7 +44,7 @@ def test_writes_of_several_iterations_become_one_batch(leader):
 def test_nothing_is_delayed_without_cpu_pressure(leader):
     leader.node.raft.is_contended = False
     leader.put(b"a")
-    leader.node.pump()
+    leader.node.run_iteration()
     assert in_flight(leader) == 2
 
 
@@ -52,7 +52,7 @@ def test_nothing_is_delayed_after_only_a_few_writes(leader):
     acknowledge(leader)
     for key in (b"a", b"b"):
         leader.put(key)
-        leader.node.pump()
+        leader.node.run_iteration()
     assert in_flight(leader) == 2
 
 
@@ -60,7 +60,7 @@ def test_a_batch_that_is_large_enough_does_not_wait(leader):
     wakes = leader.wakes
     leader.put(b"a", bytes(TARGET_BATCH_BYTES))
     assert leader.wakes > wakes
-    leader.node.pump()
+    leader.node.run_iteration()
     assert in_flight(leader) == 2
 
 
@@ -71,7 +71,7 @@ def test_writes_do_not_wait_for_a_slow_majority(leader):
     wakes = leader.wakes
     leader.node.tick()
     assert leader.wakes > wakes
-    leader.node.pump()
+    leader.node.run_iteration()
     assert in_flight(leader) == 2
 
 

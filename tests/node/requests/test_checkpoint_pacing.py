@@ -79,7 +79,7 @@ def test_writes_wait_at_the_memtable_s_limit_unless_checkpoints_fail(fails):
     if fails:
         cluster.store.fail(StoreUnavailable("no connection"))
     writes = cluster.write()
-    cluster.step(cluster.node.parameters.leader_wait_ticks, stores=False)
+    cluster.step(cluster.node.parts.parameters.leader_wait_ticks, stores=False)
     assert statuses(writes) == [Status.OVERLOADED] * 2 * fails
     assert [cluster.finish(answers)[0] for answers in writes] == [Status.OVERLOADED if fails else Status.OK] * 2
 
@@ -96,7 +96,7 @@ def test_a_follower_s_writes_wait_for_its_checkpoint(three: Bench):
         step(5)
     assert three.machine.checkpointer.over_limit
     answers = three.put(b"k")
-    step(three.node.parameters.leader_wait_ticks)
+    step(three.node.parts.parameters.leader_wait_ticks)
     three.store.complete()
     step(5)
     assert answers == []

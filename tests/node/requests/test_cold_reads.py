@@ -42,7 +42,7 @@ def bench() -> Bench:
     made = Bench(("node-1",))
     made.lead()
     made.put(b"cold", b"from the disk")
-    made.node.pump()
+    made.node.run_iteration()
     made.sync()
     made.machine.checkpointer.start()
     made.store.complete()
@@ -53,11 +53,11 @@ def bench() -> Bench:
 @pytest.mark.parametrize("kind", READS)
 def test_a_read_waits_for_its_fetch_and_others_do_not(bench: Bench, kind: str) -> None:
     cold, warm = READS[kind](bench), bench.get(b"warm")
-    bench.node.pump()
+    bench.node.run_iteration()
     assert warm
     assert not cold
     bench.store.step()
-    bench.node.pump()
+    bench.node.run_iteration()
     ((status, _, _, payload),) = cold
     assert status == Status.OK
     assert payload.endswith(b"from the disk")
@@ -66,7 +66,7 @@ def test_a_read_waits_for_its_fetch_and_others_do_not(bench: Bench, kind: str) -
 @pytest.mark.parametrize("kind", READS)
 def test_a_stopping_node_answers_a_waiting_read(bench: Bench, kind: str) -> None:
     cold = READS[kind](bench)
-    bench.node.pump()
+    bench.node.run_iteration()
     bench.node.stop()
     bench.store.step()
     assert [answer[0] for answer in cold] == [Status.SHUTTING_DOWN]
@@ -76,10 +76,10 @@ def test_entries_behind_a_fetch_stay_in_the_log(bench: Bench) -> None:
     answers = []
     for key in b"cold", *[b"warm"] * 20:
         answers.append(bench.put(key))
-        bench.node.pump()
+        bench.node.run_iteration()
         bench.sync()
     assert not any(answers)
-    assert len(bench.node._applier.committed) == 1
+    assert len(bench.node.parts.applier.committed) == 1
     bench.store.step()
     bench.ticks(1)
     assert [answer[0] for (answer,) in answers] == [Status.OK] * 21
@@ -90,5 +90,5 @@ def test_waiting_reads_are_limited(bench: Bench, monkeypatch: pytest.MonkeyPatch
     asked = [READS["stale"](bench) for _ in range(3)]
     while bench.store.jobs:
         bench.store.step()
-    bench.node.pump()
+    bench.node.run_iteration()
     assert [answer[0] for (answer,) in asked] == [Status.OK, Status.OK, Status.OVERLOADED]

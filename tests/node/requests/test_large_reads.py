@@ -18,7 +18,7 @@ def bench():
     made = Bench(("node-1",), value_limit_bytes=1 << 20, open_limit_bytes=1 << 20)
     made.lead()
     made.put(b"large", VALUE)
-    made.node.pump()
+    made.node.run_iteration()
     made.sync()
     made.node.pace_large_reads(lambda nbytes: False)
     return made
@@ -27,20 +27,20 @@ def bench():
 @pytest.mark.parametrize(("gets_memory", "expected"), [(True, Status.OK), (False, Status.TIMEOUT)])
 def test_a_large_read_waits_until_there_is_memory_or_it_times_out(bench, consistency, gets_memory, expected):
     large, small = bench.get(b"large", consistency), bench.get(b"small", consistency)
-    bench.node.pump()
+    bench.node.run_iteration()
     assert (len(large), len(small)) == (0, 1)
     bench.node.pace_large_reads(lambda nbytes: gets_memory)
     for _ in range(1000):
         bench.node.tick(1)
-        bench.node.pump()
+        bench.node.run_iteration()
     ((status, _, _, payload),) = large
     assert (status, payload.endswith(VALUE)) == (expected, gets_memory)
 
 
 def test_the_number_of_waiting_reads_is_limited(bench, consistency):
     *waiting, last = [bench.get(b"large", consistency) for _ in range(MAX_POSTPONED + 1)]
-    bench.node.pump()
+    bench.node.run_iteration()
     bench.node.tick(1)
-    bench.node.pump()
+    bench.node.run_iteration()
     assert not any(waiting)
     assert last[0][0] == Status.OVERLOADED

@@ -36,7 +36,7 @@ def test_while_the_lease_holds_a_read_needs_no_round(leased: Bench) -> None:
     renew(leased, 5000)
     leased.clock_ns = 5000 + LEASE_NS - 1
     answers = leased.get(b"k")
-    leased.node.pump()
+    leased.node.run_iteration()
     assert [answer[0] for answer in answers] == [Status.KEY_NOT_FOUND]
     assert rounds(leased) == 0
 
@@ -45,7 +45,7 @@ def test_after_the_lease_expires_a_read_needs_a_round(leased: Bench) -> None:
     renew(leased, 5000)
     leased.clock_ns = 5000 + LEASE_NS       # a paused process: no tick has passed
     answers = leased.get(b"k")
-    leased.node.pump()
+    leased.node.run_iteration()
     assert answers == []
     assert rounds(leased) == 2
 
@@ -97,7 +97,7 @@ def careful() -> Bench:
 def test_without_the_setting_only_lease_reads_skip_the_round(careful: Bench) -> None:
     renew(careful, 5000)
     linearizable, leased = careful.get(b"k"), careful.get(b"k", Consistency.LEASE_READ)
-    careful.node.pump()
+    careful.node.run_iteration()
     assert linearizable == []
     assert [answer[0] for answer in leased] == [Status.KEY_NOT_FOUND]
     assert rounds(careful) == 2
@@ -107,7 +107,7 @@ def test_without_the_setting_only_lease_reads_skip_the_round(careful: Bench) -> 
 def test_lease_reads_share_the_round_if_there_is_no_lease(careful: Bench) -> None:
     careful.clock_ns = 5000
     answers = [careful.get(b"k"), careful.get(b"k", Consistency.LEASE_READ)]
-    careful.node.pump()
+    careful.node.run_iteration()
     assert answers == [[], []]
     (context,) = {m.context for m in careful.wire.messages() if m.kind == HEARTBEAT}
     careful.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", careful.node.raft.term, context=context))
@@ -117,14 +117,14 @@ def test_lease_reads_share_the_round_if_there_is_no_lease(careful: Bench) -> Non
 def test_a_lease_serves_reads_while_a_round_is_in_flight(careful: Bench) -> None:
     renew(careful, 5000)
     first = careful.get(b"k")
-    careful.node.pump()
+    careful.node.run_iteration()
     leased = careful.get(b"k", Consistency.LEASE_READ)
-    careful.node.pump()
+    careful.node.run_iteration()
     assert (first, len(leased)) == ([], 1)
 
 
 def test_a_follower_asks_the_leader_for_lease_reads_too(three: Bench) -> None:
     three.follow("node-2")
     assert three.get(b"k", Consistency.LEASE_READ) == []
-    three.node.pump()
+    three.node.run_iteration()
     assert [m.to for m in three.wire.messages() if m.kind == READ_INDEX] == ["node-2"]

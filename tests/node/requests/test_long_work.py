@@ -47,12 +47,12 @@ def test_a_stale_read_that_has_waited_for_a_long_entry_reports_its_index():
 
 def test_other_writes_wait_for_a_long_write_and_do_not_time_out():
     cluster = Cluster()
-    script, began = cluster.start_long_write(), cluster.node.now
+    script, began = cluster.start_long_write(), cluster.node.parts.ticks.now
     native, other = cluster.put(b"seen"), cluster.redis(b"incr", b"n")
     read = cluster.redis(b"eval_ro", b"return redis.call('get', 'n')", b"0", writes=False)
     assert cluster.finish(read)[1] == b"$-1\r\n"
     assert cluster.finish(script) == (Status.OK, b"$-1\r\n")
-    assert cluster.node.now - began > cluster.node.parameters.request_timeout_ticks
+    assert cluster.node.parts.ticks.now - began > cluster.node.parts.parameters.request_timeout_ticks
     assert (cluster.finish(native)[0], cluster.finish(other)[1]) == (Status.OK, b":2001\r\n")
 
 
@@ -121,7 +121,7 @@ def test_a_lease_outlives_a_follower_s_long_work_but_not_for_ever():
     assert cluster.machine.table.leases.count == 0
 
 
-@pytest.mark.parametrize("first", ["pump", "tick"])
+@pytest.mark.parametrize("first", ["run_iteration", "tick"])
 def test_a_lease_outlives_a_stall_and_then_expires(first):
     cluster = Cluster()
     cluster.hold_lock()
@@ -142,7 +142,7 @@ def test_a_lease_outlives_a_stall_in_the_middle_of_an_iteration():
         del cluster.wire.flush
 
     cluster.wire.flush = stall
-    cluster.node.pump()
+    cluster.node.run_iteration()
     cluster.step(5)
     assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
 
@@ -234,8 +234,8 @@ def test_permissions_change_only_after_a_long_write():
 def test_a_follower_waits_for_its_leader_s_long_request(three, has_long_work):
     three.follow()
     answers = three.put(b"k")
-    for _ in range(2 * three.node.parameters.request_timeout_ticks):
-        three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, status_of(long_work=has_long_work))
+    for _ in range(2 * three.node.parts.parameters.request_timeout_ticks):
+        three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, status_of(long_work=has_long_work))
         three.follow()
         three.ticks(1)
     assert [answer[0] for answer in answers] == ([] if has_long_work else [Status.OUTCOME_UNKNOWN])
@@ -271,7 +271,7 @@ def test_a_follower_announces_a_large_entry_before_it_applies_it(three):
         for to, frame in three.wire.take(Opcode.PEER_STATUS):
             announced.append((to, orjson.loads(frame[3])["long_work"], three.node.applied_index))
 
-    three.node._sender.flush = flush
+    three.node.parts.sender.flush = flush
     three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, entry.take())]))
     assert three.node.applied_index == 1
     assert ("node-2", True, 0) in announced
@@ -310,11 +310,12 @@ def test_a_refusal_names_the_limit_and_is_logged_once(caplog, monkeypatch):
 
 def test_a_write_that_has_waited_for_the_store_may_then_wait_for_commands():
     cluster = Cluster()
-    writes = cluster.node._writes
+    writes = cluster.node.parts.writes
     writes.is_paused = True
     answers = cluster.put(b"k")
-    for now in range(cluster.node.now, cluster.node.now + 40):      # longer than it would wait for a leader
-        cluster.node.pump()
+    start = cluster.node.parts.ticks.now
+    for now in range(start, start + 40):      # longer than it would wait for a leader
+        cluster.node.run_iteration()
         writes.expire(now)
     assert not answers
     writes.is_paused = False

@@ -27,7 +27,7 @@ def test_a_single_node_acknowledges_after_its_sync(single: Bench) -> None:
     single.lead()
     single.ticks(1)
     answer = single.put(b"a")
-    single.node.pump()
+    single.node.run_iteration()
     assert (answer, single.node.idle.busy) == ([], True), "not on the disk yet"
     single.sync()
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
@@ -37,7 +37,7 @@ def test_a_single_node_acknowledges_after_its_sync(single: Bench) -> None:
 def test_a_leader_needs_a_majority_on_disk(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     appends = [message for message in three.wire.messages() if message.kind == APPEND]
     assert sorted(message.to for message in appends) == ["node-2", "node-3"], "sent before the own disk has it"
     three.sync()
@@ -49,7 +49,7 @@ def test_a_leader_needs_a_majority_on_disk(three: Bench) -> None:
 def test_two_fast_followers_commit_before_a_slow_leader_disk(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     for follower in ("node-2", "node-3"):
         three.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
@@ -60,7 +60,7 @@ def test_requests_of_one_iteration_are_one_batch(three: Bench) -> None:
     three.lead()
     for number in range(50):
         three.put(b"k%d" % number)
-    three.node.pump()
+    three.node.run_iteration()
     (first, second) = [message for message in three.wire.messages() if message.kind == APPEND]
     assert [segment.batch.count for segment in first.segments] == [50]
     assert first.segments == second.segments
@@ -69,7 +69,7 @@ def test_requests_of_one_iteration_are_one_batch(three: Bench) -> None:
 def test_a_lost_leadership_leaves_the_outcome_unknown(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
     assert three.node.raft.role == FOLLOWER
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
@@ -85,7 +85,7 @@ def test_a_leader_without_a_quorum_does_not_keep_clients_waiting(three: Bench) -
 
 def test_without_a_leader_a_write_is_not_done(three: Bench) -> None:
     answer = three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     assert answer == []
     three.ticks(31)
     assert [status for status, *_ in answer] == [Status.NO_LEADER]
@@ -94,7 +94,7 @@ def test_without_a_leader_a_write_is_not_done(three: Bench) -> None:
 
 def test_a_write_that_waits_is_proposed_once_there_is_a_leader(three: Bench) -> None:
     answer = three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     three.lead()
     assert three.node.raft.log.last_index == 2
     three.sync()
@@ -113,30 +113,30 @@ def forward_one(bench: Bench) -> tuple[list[Answer], int]:
     """Follow node-2, and forward a write. Return its answers and the forward's ID."""
     bench.follow()
     answers = bench.put(b"a")
-    bench.node.pump()
+    bench.node.run_iteration()
     return answers, forwarded(bench)[0]
 
 
 def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(three: Bench) -> None:
     three.follow()
     first, second = three.put(b"a"), three.put(b"b")
-    three.node.pump()
+    three.node.run_iteration()
     forward_id, count = forwarded(three)
     assert count == 2
     results = RESULT.pack(Status.OK, FrameFlag.CREATED, 0, 0, 7) + RESULT.pack(Status.OK, 0, 0, 0, 8)
-    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
-    three.node.pump()
+    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
+    three.node.run_iteration()
     assert first == [(Status.OK, FrameFlag.CREATED | FrameFlag.FORWARDED, 7, b"")]
     assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
-    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
-    three.node.pump()
+    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
+    three.node.run_iteration()
     assert len(first) == 1, "an answer that comes twice is ignored"
 
 
 def test_mismatched_results_are_rejected_and_answer_no_request(three: Bench) -> None:
     answer, forward_id = forward_one(three)
     with pytest.raises(ValueError, match="results"):
-        three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, b"\0" * 15)
+        three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, b"\0" * 15)
     assert answer == []
 
 
@@ -144,18 +144,18 @@ def test_results_may_come_in_parts(three: Bench) -> None:
     """Where their answers are long. Whose are missing when the link is lost does not know what became of its write."""
     three.follow()
     first, second, third = three.put(b"a"), three.put(b"b"), three.put(b"c")
-    three.node.pump()
+    three.node.run_iteration()
     forward_id, _ = forwarded(three)
     for revision, answer in ((7, b"long"), (8, b"")):
         results = RESULT.pack(Status.OK, 0, 0, len(answer), revision) + answer
-        three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
-    three.node.pump()
+        three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
+    three.node.run_iteration()
     assert first == [(Status.OK, FrameFlag.FORWARDED, 7, b"long")]
     assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
     with pytest.raises(ValueError, match="2 results for a batch of 3 commands"):
-        three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, bytes(32))
-    three.node.peer_lost("node-2")
-    three.node.pump()
+        three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, bytes(32))
+    three.node.peers.lost("node-2")
+    three.node.run_iteration()
     assert [status for status, *_ in third] == [Status.OUTCOME_UNKNOWN]
     assert len(first) == len(second) == 1
 
@@ -178,8 +178,8 @@ def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> Non
 
 def test_only_the_forward_target_can_answer(three: Bench) -> None:
     answer, forward_id = forward_one(three)
-    three.node.peer_frame("node-3", Opcode.FORWARD_REPLY, Status.OK, forward_id, RESULT.pack(0, 0, 0, 0, 1))
-    three.node.pump()
+    three.node.peers.handle_frame("node-3", Opcode.FORWARD_REPLY, Status.OK, forward_id, RESULT.pack(0, 0, 0, 0, 1))
+    three.node.run_iteration()
     assert answer == []
 
 
@@ -187,30 +187,30 @@ def test_only_the_forward_target_can_answer(three: Bench) -> None:
 def test_a_forwarded_write_without_a_response_has_an_unknown_outcome(three: Bench, event: str) -> None:
     answer, _ = forward_one(three)
     if event == "link lost":
-        three.node.peer_lost("node-2")
+        three.node.peers.lost("node-2")
     elif event == "new leader":
         three.follow("node-3", term=2)
     else:
         for _ in range(101):
             three.follow()
             three.ticks(1)
-    three.node.pump()
+    three.node.run_iteration()
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
 
 
 def test_a_forward_to_a_deposed_leader_times_out_with_the_leader_wait(three: Bench) -> None:
     """Its links are up, and nothing comes on them: the node must not keep its clients for the whole request timeout."""
     answer, _ = forward_one(three)
-    parameters = three.node.parameters
+    parameters = three.node.parts.parameters
     three.ticks(parameters.leader_wait_ticks + 1)
     assert three.node.raft.leader == ""
-    assert three.node.now < parameters.request_timeout_ticks
+    assert three.node.parts.ticks.now < parameters.request_timeout_ticks
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
 
 
 def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> None:
     answer, _ = forward_one(three)
-    for _ in range(three.node.parameters.leader_wait_ticks + 10):
+    for _ in range(three.node.parts.parameters.leader_wait_ticks + 10):
         three.ticks(1)
         three.follow()
     assert answer == []
@@ -218,12 +218,12 @@ def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> 
 
 def test_a_rejected_forward_is_retried(three: Bench) -> None:
     answer, forward_id = forward_one(three)
-    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.NOT_LEADER, forward_id, b"")
+    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.NOT_LEADER, forward_id, b"")
     three.ticks(1)
     again, _ = forwarded(three)
     assert again != forward_id
-    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, again, RESULT.pack(0, 0, 0, 0, 3))
-    three.node.pump()
+    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, again, RESULT.pack(0, 0, 0, 0, 3))
+    three.node.run_iteration()
     assert answer == [(Status.OK, FrameFlag.FORWARDED, 3, b"")]
 
 
@@ -240,7 +240,7 @@ def test_without_a_link_to_the_leader_a_write_waits_and_is_not_done(three: Bench
 def test_a_leader_answers_a_forwarded_batch_once_it_is_applied(three: Bench) -> None:
     three.lead()
     local = three.put(b"mine")
-    three.node.pump()
+    three.node.run_iteration()
     forward(three, put(b"a", b"1"), delete(b"nothing"))
     three.sync()
     # The commit index may fall within the batch: nothing is answered before all of it is applied.
@@ -265,34 +265,34 @@ def test_overload_is_refused_as_not_done() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), max_uncommitted_bytes=300)
     bench.lead()
     accepted = bench.put(b"a", b"x" * 90)
-    bench.node.pump()
+    bench.node.run_iteration()
     refused = [bench.put(b"b%d" % i, b"x" * 90) for i in range(4)]
-    bench.node.pump()
+    bench.node.run_iteration()
     assert accepted == []
     assert {answer[0][0] for answer in refused} == {Status.OVERLOADED}
     bench.sync()
     bench.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
     assert accepted[0][0] == Status.OK
     again = bench.put(b"c")
-    bench.node.pump()
+    bench.node.run_iteration()
     assert again == [], "there is room again"
 
 
 def test_a_full_disk_refuses_writes_serves_reads_and_recovers(single: Bench) -> None:
     single.lead()
     single.put(b"a", b"1")
-    single.node.pump()
+    single.node.run_iteration()
     single.sync()
     single.disk.full = True
     single.ticks(1)
     refused, read = single.put(b"b"), single.get(b"a")
-    single.node.pump()
+    single.node.run_iteration()
     assert refused[0][0] == Status.NO_SPACE
     assert read[0][0] == Status.OK
     single.disk.full = False
     single.ticks(1)
     accepted = single.put(b"b")
-    single.node.pump()
+    single.node.run_iteration()
     single.sync()
     assert accepted[0][0] == Status.OK
 
@@ -307,7 +307,7 @@ def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pyt
     assert three.node.raft.log.last_index == 1, "that of the leader's beginning"
     monkeypatch.setattr(Checkpointer, "over_limit", False)
     answers.append(three.put(b"b"))
-    three.node.pump()
+    three.node.run_iteration()
     assert three.node.raft.log.last_index == 4
     three.sync()
     three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
@@ -323,9 +323,9 @@ def test_a_write_waits_out_a_slow_checkpoint_but_not_beyond_its_timeout(
     single.lead()
     monkeypatch.setattr(Checkpointer, "waits_for_store", True)
     first = single.put(b"a")
-    single.ticks(single.node.parameters.request_timeout_ticks // 2)
+    single.ticks(single.node.parts.parameters.request_timeout_ticks // 2)
     second = single.put(b"b")
-    single.ticks(single.node.parameters.request_timeout_ticks // 2)
+    single.ticks(single.node.parts.parameters.request_timeout_ticks // 2)
     assert (first[0][0], second) == (Status.OVERLOADED, [])
     monkeypatch.setattr(Checkpointer, "waits_for_store", False)
     single.ticks(1)
@@ -340,7 +340,7 @@ def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single.lead()
     monkeypatch.setattr(Checkpointer, "over_limit", True)
     refused = single.put(b"a")
-    single.ticks(single.node.parameters.request_timeout_ticks)
+    single.ticks(single.node.parts.parameters.request_timeout_ticks)
     assert refused[0][0] == Status.OVERLOADED
     waiting = single.put(b"a")
     single.ticks(1)
@@ -348,12 +348,12 @@ def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single.node.machine.checkpointer.error = StoreFull("no room")
     single.ticks(1)
     refused = single.put(b"a")
-    single.node.pump()
+    single.node.run_iteration()
     assert waiting[0][0] == refused[0][0] == Status.NO_SPACE
     monkeypatch.setattr(Checkpointer, "over_limit", False)
     single.ticks(1)
     taken = single.put(b"a")
-    single.node.pump()
+    single.node.run_iteration()
     single.sync()
     assert taken[0][0] == Status.OK
 
@@ -362,7 +362,7 @@ def test_a_full_store_gets_the_space_that_the_log_keeps_for_reuse(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[bool] = []
-    monkeypatch.setattr(single.node.log, "shrink", lambda: asked.append(True))
+    monkeypatch.setattr(single.node.parts.log, "shrink", lambda: asked.append(True))
     single.lead()
     single.ticks(2)
     assert not asked
@@ -387,7 +387,7 @@ def test_a_follower_with_a_full_disk_acknowledges_nothing(three: Bench) -> None:
 def test_a_stopping_node_answers_all_requests(three: Bench) -> None:
     three.lead()
     proposed = three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     reading, late = three.get(b"a"), three.put(b"b")
     three.node.stop()
     assert proposed[0][0] == Status.OUTCOME_UNKNOWN
@@ -406,7 +406,7 @@ def test_a_node_that_cannot_checkpoint_keeps_committed_entries_in_its_log(
     monkeypatch.setattr(Checkpointer, "memory_is_full", True)
     single.ticks(1)
     answer = single.put(b"a")
-    single.node.pump()
+    single.node.run_iteration()
     single.sync()
     assert single.node.commit_index == 2
     assert single.node.raft.applied_index == 1

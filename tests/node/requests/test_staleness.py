@@ -20,7 +20,7 @@ THREE = ("node-1", "node-2", "node-3")
 def pass_time(bench: Bench, ms: int) -> None:
     for _ in range(ms // 5):
         bench.clock_ns += 5 * MS
-        bench.node.pump()
+        bench.node.run_iteration()
 
 
 def heartbeat(bench: Bench, commit: int, current_ns: int = 0, term: int = 1) -> None:

@@ -1,4 +1,4 @@
-"""Notifications to thousands of watchers are spread over pumps, and none is lost."""
+"""Notifications to thousands of watchers are spread over iterations, and none is lost."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.node.watchers import Node, Watcher
 
 
 @pytest.mark.integration
-def test_each_pump_notifies_a_limited_number_and_keeps_up_with_writes() -> None:
+def test_each_iteration_notifies_a_limited_number_and_keeps_up_with_writes() -> None:
     node = Node()
     watchers = [Watcher(node) for _ in range(3000)]
     node.watches.advance()
@@ -29,7 +29,7 @@ def test_each_pump_notifies_a_limited_number_and_keeps_up_with_writes() -> None:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_a_watch_has_every_event_up_to_its_last_revision(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "NOTIFICATIONS_PER_PUMP", 2)
+    monkeypatch.setattr(module, "NOTIFICATIONS_PER_ITERATION", 2)
     node, rng = Node(unread_limit=150), random.Random(seed)
     watchers: list[Watcher] = []
     for _ in range(150):

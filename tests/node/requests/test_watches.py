@@ -21,7 +21,7 @@ from tests.node.watchers import ALL, Node, Watcher
 @pytest.mark.parametrize("seed", range(8))
 def test_every_change_arrives_once_and_in_order_across_resumptions(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 150)
-    monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 3)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_ITERATION", 3)
     rng = random.Random(seed)
     node = Node(unread_limit=250)
     keys = [b"a", b"b", b"ba", b"bb", b"c"]
@@ -128,7 +128,7 @@ def test_one_large_revision_does_not_count_against_the_unread_limit() -> None:
 
 
 def test_progress_before_a_shutdown_follows_the_queued_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "NOTIFICATIONS_PER_PUMP", 1)
+    monkeypatch.setattr(module, "NOTIFICATIONS_PER_ITERATION", 1)
     node = Node()
     watchers = [Watcher(node, WatchFilter(b"k")) for _ in range(3)]
     node.watches.advance()
@@ -154,7 +154,7 @@ def test_progress_notifications_are_timely_and_follow_all_events() -> None:
 
 
 def test_many_idle_watches_get_timely_progress_in_small_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "NOTIFICATIONS_PER_PUMP", 5)
+    monkeypatch.setattr(module, "NOTIFICATIONS_PER_ITERATION", 5)
     node = Node(progress_ticks=100)
     watchers = [Watcher(node, WatchFilter(b"mine")) for _ in range(5 * module.PROGRESS_TURNS)]
     node.watches.advance()
@@ -222,7 +222,7 @@ def test_a_watch_cannot_begin_outside_the_history() -> None:
 @expect_mark("history compacted during a catch-up")
 def test_compaction_during_catch_up_ends_the_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 1)
-    monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 1)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_ITERATION", 1)
     node = Node()
     for _ in range(5):
         node.put(b"k")
@@ -258,7 +258,7 @@ def test_thousands_of_watchers_that_resume_together_share_an_iteration(monkeypat
     while node.watches.has_backlog:
         before = sum(len(watcher.answers) for watcher in watchers)
         node.watches.advance()
-        assert sum(len(watcher.answers) for watcher in watchers) - before <= module.CATCH_UP_CHUNKS_PER_PUMP
+        assert sum(len(watcher.answers) for watcher in watchers) - before <= module.CATCH_UP_CHUNKS_PER_ITERATION
         iterations += 1
     assert iterations > 50
     assert all(len(watcher.events) == 100 for watcher in watchers)
@@ -268,7 +268,7 @@ def test_an_isolated_node_ends_its_watches_so_that_clients_move(three: Bench) ->
     told: list[tuple[int, int, bytes]] = []
     three.follow()
     three.node.watches.open(WatchFilter(b"", b""), None, lambda *said: told.append(said), lambda: 0)
-    three.ticks(three.node.parameters.leader_wait_ticks)
+    three.ticks(three.node.parts.parameters.leader_wait_ticks)
     assert told == [(Status.OK, 0, b"")]
     three.ticks(1000)
     assert told[-1][0] == Status.WATCH_ENDED

@@ -20,7 +20,7 @@ def test_writes_are_pending_until_they_are_applied(three: Bench) -> None:
     assert counts(three) == (0, 0)
     for key in (b"a", b"b", b"c"):
         three.put(key)
-    three.node.pump()
+    three.node.run_iteration()
     assert counts(three) == (3, 0)
     three.sync()
     three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=3))
@@ -37,7 +37,7 @@ def test_redis_commands_are_pending_until_they_are_applied() -> None:
     batch, sink = bench.node.commands.ingress.open_writes(), CallbackSink(bench.node.outbox, reraise, None)
     for key in (b"a", b"b"):
         batch.add(sink, sink.expect(lambda *reply: None), [[b"incr", key]])
-    bench.node.pump()
+    bench.node.run_iteration()
     assert counts(bench) == (2, 0)
 
 
@@ -45,14 +45,14 @@ def test_writes_lost_with_leadership_count_as_failed(three: Bench) -> None:
     three.lead()
     for key in (b"a", b"b"):
         three.put(key)
-    three.node.pump()
+    three.node.run_iteration()
     three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
     assert counts(three) == (0, 2)
 
 
 def test_writes_that_wait_for_a_leader_are_pending_and_fail_without_one(three: Bench) -> None:
     three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     assert counts(three) == (1, 0)
     three.ticks(31)
     assert counts(three) == (0, 1)
@@ -62,16 +62,16 @@ def test_forwarded_writes_are_pending_and_fail_with_the_link(three: Bench) -> No
     three.follow()
     three.put(b"a")
     three.put(b"b")
-    three.node.pump()
+    three.node.run_iteration()
     assert counts(three) == (2, 0)
-    three.node.peer_lost("node-2")
+    three.node.peers.lost("node-2")
     assert counts(three) == (0, 2)
 
 
 def test_timed_out_writes_count_as_failed(three: Bench) -> None:
     three.follow()
     three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     for _ in range(101):
         three.follow()
         three.ticks(1)
@@ -81,9 +81,9 @@ def test_timed_out_writes_count_as_failed(three: Bench) -> None:
 def test_writes_that_the_leader_rejects_count_as_failed(three: Bench) -> None:
     three.follow()
     three.put(b"a")
-    three.node.pump()
+    three.node.run_iteration()
     ((_, (_, _, forward_id, _)),) = three.wire.take(Opcode.FORWARD)
-    three.node.peer_frame("node-2", Opcode.FORWARD_REPLY, Status.NO_SPACE, forward_id, b"")
+    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.NO_SPACE, forward_id, b"")
     assert counts(three) == (0, 1)
 
 
@@ -91,8 +91,8 @@ def test_writes_rejected_for_overload_count_as_failed() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), max_uncommitted_bytes=300)
     bench.lead()
     bench.put(b"a", b"x" * 90)
-    bench.node.pump()
+    bench.node.run_iteration()
     for number in range(4):
         bench.put(b"b%d" % number, b"x" * 90)
-    bench.node.pump()
+    bench.node.run_iteration()
     assert counts(bench) == (1, 4)

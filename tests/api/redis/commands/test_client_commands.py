@@ -112,6 +112,6 @@ def test_old_idle_times_are_kept_with_bounded_memory(serve, monkeypatch):
     for number in range(120):
         conn("set", number, "v")
         served.node.pass_ticks(10)
-    assert len(served.node.runtime.node._recent_reads._samples) <= 100
+    assert len(served.node.runtime.node.parts.recent_reads._samples) <= 100
     for number in 0, 50:
         assert conn("object", "idletime", number) == pytest.approx(10 * (120 - number), rel=0.1)

@@ -159,9 +159,9 @@ def test_a_flush_outlasts_a_slow_checkpoint(tmp_path, monkeypatch):
         connection.set("second", bytes(1 << 20))
         (session,) = runtime.redis.connections.values()
         flush = asyncio.run_coroutine_threadsafe(databases._flush_in_batches(session, [0]), node.loop)
-        node.until(lambda: runtime.node._writes.pending)
+        node.until(lambda: runtime.node.parts.writes.pending)
         node.call(lambda: time.sleep(0.1))      # the node's ticks now lag behind the session's clock
-        node.until(lambda: runtime.node._writes.failed)
+        node.until(lambda: runtime.node.parts.writes.failed)
         monkeypatch.undo()
         node.call(lambda: runtime.store.checkpoint(*held[0]))
         flush.result()

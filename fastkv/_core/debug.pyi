@@ -1,0 +1,1 @@
+IS_DEBUG_BUILD: bool

@@ -1,0 +1,260 @@
+"""The wiring of a node: creates its components, and passes each change of the applied state to those that follow it."""
+
+from __future__ import annotations
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox
+from fastkv._core.redis.command_ingress import CommandIngress
+from fastkv._core.redis.engine import Engine
+from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.store import SnapshotInfo, Store
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.clocks.idle import IdleTracker
+from fastkv.node.clocks.ticks import Ticks
+from fastkv.node.cluster.address_updates import AddressUpdater
+from fastkv.node.cluster.admin import Admin
+from fastkv.node.cluster.eligibility import LeaderEligibility
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.hash_check import HashChecker
+from fastkv.node.cluster.members import Members
+from fastkv.node.cluster.one_way_links import OneWayLinks
+from fastkv.node.cluster.versions import VersionTracker
+from fastkv.node.interfaces import Host, NodeParameters
+from fastkv.node.readiness import ReadinessTracker
+from fastkv.node.redis.command_leader import CommandLeader
+from fastkv.node.redis.command_path import CommandPath
+from fastkv.node.redis.pop_recovery import PopRecovery
+from fastkv.node.replication.applier import Applier
+from fastkv.node.replication.catch_up import CatchUpTracker
+from fastkv.node.replication.disk_budget import DiskBudget
+from fastkv.node.replication.persistence import Persistence
+from fastkv.node.replication.raft_io import RaftReceiver, RaftSender
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
+from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
+from fastkv.node.requests.admission import AdmissionControl
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.batching import WriteBatcher
+from fastkv.node.requests.long_work import LongWork
+from fastkv.node.requests.reads import ReadPath
+from fastkv.node.requests.recent_reads import RecentReads
+from fastkv.node.requests.sequencer import Sequencer
+from fastkv.node.requests.staleness import StalenessTracker
+from fastkv.node.requests.watches import WatchRegistry
+from fastkv.node.requests.write_path import WritePath
+from fastkv.node.shard_log import ShardLog
+from fastkv.raft import Membership, Raft
+from fastkv.storage.interfaces import LogStore
+from fastkv.support.invariants import require
+
+
+class Components:
+    """The parts of one node. Each receives only its dependencies, which are created before it."""
+
+    def __init__(
+        self, parameters: NodeParameters, raft: Raft, machine: StateMachine, store: Store, log: LogStore, host: Host
+    ) -> None:
+        self.parameters = parameters
+        self.raft = raft
+        self.machine = machine
+        self.log = log
+        self.ticks = Ticks()
+        self._host = host
+        self._create_front_end()
+        self._create_cluster_view()
+        self._create_request_paths()
+        self._create_replication(store)
+        self._create_redis_paths()
+        self._create_supervisors()
+        self._follow_version()
+        if raft.restoring:
+            self.hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
+        self.admission.update(self.ticks.now)
+
+    # -- creation ------------------------------------------------------------------------------------------------------
+
+    def _create_front_end(self) -> None:
+        parameters = self.parameters
+        self.outbox = Outbox()
+        self.ingress = Ingress(
+            self.machine.table, self._host.run_soon,
+            value_limit_bytes=parameters.value_limit_bytes, open_limit_bytes=parameters.open_limit_bytes,
+        )  # fmt: skip
+        self.ingress.databases = parameters.databases
+        self.ingress.clock = self._host.clock
+        self.ingress.random_bits = self.raft.rng.getrandbits
+        self.machine.disk_reader.on_done = self.ingress.request_wake
+        self.machine.history.wake = self.ingress.request_wake
+        self.watches = WatchRegistry(
+            self.machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
+            progress_ticks=parameters.watch_progress_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
+        )  # fmt: skip
+
+    def _create_cluster_view(self) -> None:
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        self.hash_checker = HashChecker(parameters.node_id, timeout_ticks=parameters.status_expiry_ticks)
+        self.gossip = Gossip(
+            parameters, raft, host.transport, self.hash_checker, machine.table.hash_points, host.report
+        )
+        self.members = Members(
+            parameters, raft, self.gossip, Membership.decode(machine.membership),
+            on_members=host.on_members, on_removed=self._removed, on_bootstrap_rejected=host.on_bootstrap_rejected,
+        )  # fmt: skip
+        self.address_updater = AddressUpdater(parameters, raft, self.gossip, host.transport)
+        self.one_way_links = OneWayLinks(host.transport, parameters.status_expiry_ticks)
+        self.time = ClusterTime(
+            raft, machine, self.gossip, host.clock, host.wall_ms, host.lag_record, drift=parameters.clock_drift
+        )
+        self.staleness = StalenessTracker(raft, self.ingress, self.time, host.clock, parameters.tick_ms)
+        self.long_work = LongWork(raft, machine, self.ingress, self.gossip, self.time, host.clock)
+
+    def _create_request_paths(self) -> None:
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        self.reads = ReadPath(parameters, raft, machine, self.ingress, host.clock, self.time)
+        self.guard = AuthGuard(raft, machine)
+        self.batcher = WriteBatcher(raft, self.ingress, self.guard)
+        self.sequencer = Sequencer(parameters, raft, machine, self.ingress)
+        self.writes = WritePath(parameters, raft, machine, host.transport, self.time, self.guard, self.sequencer)
+        self.admin = Admin(parameters, raft, machine, host.transport, self.guard)
+        self.shard = ShardLog(raft, machine, self.time, self.guard, self.writes, self.ingress, self.ticks)
+        self.versions = VersionTracker(
+            parameters, raft, self.gossip, self.members, tuple(machine.own_limits), self.shard.is_splitting
+        )
+        self.ingress.newest_version = self.versions.newest
+
+    def _create_replication(self, store: Store) -> None:
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        self.sender = RaftSender(raft, host.transport, self.staleness)
+        self.persistence = Persistence(raft, self.log, self.sender)
+        self.installer = SnapshotInstaller(
+            raft, machine, store, self.log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
+        )
+        self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness)
+        self.applier = Applier(
+            raft, machine, self.writes, self.time, self.installer,
+            on_membership=self._membership_committed, on_auth_change=self.auth_changed,
+            on_shard_change=self._shard_changed,
+        )  # fmt: skip
+        self.snapshots = SnapshotServer(
+            store, host.transport.send, parameters, self.mark_corrupt, machine.checkpointer.flush
+        )
+        self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
+        self.catch_up = CatchUpTracker(parameters, raft)
+
+    def _create_redis_paths(self) -> None:
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        engine = Engine(
+            machine.table, value_limit_bytes=parameters.value_limit_bytes,
+            client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
+            seed=(parameters.disk ^ host.clock()) % (1 << 64),
+        )  # fmt: skip
+        ingress = CommandIngress(self.ingress, engine, self.reads.read_time)
+        ingress.has_lease = self.reads.has_lease if parameters.redis_lease_reads else None
+        self.command_leader = CommandLeader(
+            parameters, raft, machine, host.transport, ingress,
+            time=self.time, guard=self.guard, writes=self.writes, gossip=self.gossip, sequencer=self.sequencer,
+            batcher=self.batcher,
+        )  # fmt: skip
+        self.commands = CommandPath(
+            parameters, raft, machine, host.transport, ingress, self.command_leader,
+            guard=self.guard, writes=self.writes, clock=host.clock,
+        )  # fmt: skip
+        self.pop_recovery = PopRecovery(
+            parameters, raft, machine, ingress, self.outbox, gossip=self.gossip, run=self.time.read_clocks().run
+        )
+        self.recent_reads = RecentReads(raft, machine, host.transport, parameters)
+        engine.set_revision_clock(self.recent_reads.seconds_since)
+
+    def _create_supervisors(self) -> None:
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        self.eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
+        self.disk_budget = DiskBudget(
+            host.disk, machine, self.log, reserve_bytes=parameters.reserve_bytes, interval_ticks=parameters.status_ticks
+        )
+        self.admission = AdmissionControl(
+            raft, self.ingress, self.commands.engine.limiter, machine, self.log,
+            budget=self.disk_budget, writes=self.writes, hash_checker=self.hash_checker, gossip=self.gossip,
+        )  # fmt: skip
+        self.readiness = ReadinessTracker(
+            raft, machine, host.transport,
+            staleness=self.staleness, long_work=self.long_work, fetch=self.fetch, tick_ms=parameters.tick_ms,
+        )  # fmt: skip
+        self.idle = IdleTracker(
+            parameters, raft, machine, self.time, self.writes, self.reads, self.fetch, self.installer,
+            self.eligibility, self.commands, self.batcher,
+        )  # fmt: skip
+
+    # -- changes that concern several components -----------------------------------------------------------------------
+
+    def _membership_committed(self) -> None:
+        self.members.committed(Membership.decode(self.machine.membership))
+        self._follow_version()
+
+    def _follow_version(self) -> None:
+        version = self.versions.cluster
+        self.ingress.protocol_version = version
+        self.writes.version = version
+        self.time.version = version
+
+    def _removed(self, text: str) -> None:
+        self.admin.removed()
+        self._host.on_removed(text)
+
+    def _shard_changed(self) -> None:
+        was_standby = self.time.is_standby
+        self.shard.changed()
+        if self.time.is_standby and not was_standby:        # a new member has admitted reads before its snapshot
+            self.reads.refuse_all(Status.NO_LEADER)
+        self.watches.end_moved()
+        self.command_leader.slots_changed()
+        self.ingress.request_wake()
+
+    def auth_changed(self) -> None:
+        """Reject the requests that were authorized under the previous permissions; see `auth_guard`."""
+        if not self.guard.load_change():        # first: a refused client may send its next request immediately
+            return
+        self.commands.auth_changed()
+        if self.guard.auth_required:
+            self.ingress.refuse_open_writes(Status.OVERLOADED)      # they would get the new version's stamp
+            self.writes.refuse_waiting(Status.OVERLOADED)
+            self.reads.refuse_all(Status.OVERLOADED)
+            self.watches.close()
+
+    def _fetched(self, snapshot: SnapshotInfo) -> None:
+        self.installer.fetched(snapshot)
+        self.ingress.request_wake()
+
+    def _installed(self) -> None:
+        """Reset the components after the log, the store and Raft have moved to a snapshot."""
+        self.hash_checker.reset()
+        self.time.applied(self.machine.applied_term)
+        self.watches.restart()
+        self._membership_committed()
+        self.commands.installed()
+        self.auth_changed()
+        self._shard_changed()
+
+    def mark_corrupt(self, reason: str) -> None:
+        """Mark the store as corrupt, and serve nothing until a snapshot replaces it."""
+        self.hash_checker.raise_alarm(reason)
+        self.ingress.request_wake()
+
+    # -- invariants ----------------------------------------------------------------------------------------------------
+
+    def check_invariants(self, *, thorough: bool) -> None:
+        """Check what is true between any two events. Unless `thorough`, skip the checks that visit every item."""
+        raft = self.raft
+        stored_index = self.machine.checkpointer.stored_index
+        require(self.machine.applied_index == raft.applied_index, "Raft knows the applied index")
+        require(stored_index <= raft.log.durable_index, "the store is not ahead of the durable log")
+        require(raft.log.base_index <= stored_index or raft.restoring > 0, "only stored entries are compacted")
+        require(self.ticks.request_now <= self.ticks.now, "requests age at most as fast as the node")
+        if self.applier.committed:
+            require(raft.apply_paused, "Raft withholds entries while earlier ones wait")
+            require(self.applier.committed[0].first_index <= raft.applied_index + 1, "no entry is skipped")
+        raft.check_invariants(thorough=thorough)
+        self.log.check_invariants()
+        self.machine.checkpointer.check_invariants()
+        self.time.check_invariants()
+        self.writes.check_invariants(thorough=thorough)
+        self.commands.check_invariants(thorough=thorough)
