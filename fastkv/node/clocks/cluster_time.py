@@ -117,7 +117,7 @@ class ClusterTime:
         self._last_index = self._last_ms = 0
         """The index and time of the last time entry that this node proposed."""
         self._is_refused = False
-        """Whether Raft has refused a time entry since the last `tick`, which tries again."""
+        """Whether Raft has refused a time entry since the last `tick` or `applied`, after which it may accept one."""
         self._grants_index: int | None = 0
         """No entry after this index sets a deadline. None if not determined since the last time entry."""
         self._caught_up_ns = self._unique_us = 0
@@ -204,6 +204,8 @@ class ClusterTime:
         if term < max(1, self._term, self._written_term):
             return
         raft, time_ns = self._raft, time_ms * _MS + age.least_ns
+        if raft.role == LEADER and term == raft.term:
+            return      # only `_take_over` starts the time of this node's own term
         if term > self._term:
             self._count_from(time_ns, term)
         elif node_id == raft.leader and term == raft.term:
@@ -217,6 +219,7 @@ class ClusterTime:
 
     def applied(self, term: int) -> None:
         """Update the time after applying entries of `term`, or a snapshot that ends in it."""
+        self._is_refused = False
         written_ms = self._machine.table.leases.time_ms
         if written_ms != self._written_ms:
             self._written_ms, self._written_term = written_ms, term

@@ -241,6 +241,19 @@ def test_a_former_leader_adopts_the_time_of_its_successor() -> None:
     assert group.gone_at(first) >= 6_000 - ROUNDED_MS
 
 
+def test_a_new_leader_does_not_take_its_own_term_s_time_from_a_status() -> None:
+    """A member that has installed a snapshot of this term reports it, while the leader still applies earlier terms."""
+    group = Group()
+    _, second, third = group.begin()
+    group.elect(second)
+    (time_ms, _), clocks = third.status()
+    second.take(third.node_id, ((time_ms, second.raft.term), clocks))
+    assert not second.time.can_propose
+    second.time.check_invariants()
+    second.catch_up()
+    assert second.time.can_propose
+
+
 def test_an_entry_that_waited_through_an_outage_does_not_turn_the_time_back() -> None:
     group = Group()
     first, second, _ = group.begin()
