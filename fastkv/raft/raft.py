@@ -153,8 +153,10 @@ class Raft:
     def _forget_leader(self) -> None:
         """Give up a silent leader without a campaign, as a learner or a voter that may not lead has to."""
         elapsed = self.elapsed
+        election_timeout = self.election_timeout
         self.become_follower(self.term, NO_NODE)
         self.elapsed = elapsed      # it campaigns as soon as it may
+        self.election_timeout = election_timeout
 
     def skippable_ticks(self) -> int:
         """Return how many ticks may be processed in one step without reaching the election timeout.
