@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
-from google._upb._message import SetAllowOversizeProtos
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf.internal import api_implementation
 
 PACKAGE = "etcd"
 
@@ -242,6 +242,11 @@ def deep_messages() -> Iterator[None]:
 
     Use it only for messages whose depth is known to be limited. It applies to the whole process, so do not await.
     """
+    if api_implementation.Type() != "upb":      # as on platforms without a compiled wheel; its limit then applies
+        yield
+        return
+    from google._upb._message import SetAllowOversizeProtos
+
     SetAllowOversizeProtos(True)
     try:
         yield
