@@ -17,7 +17,7 @@ _BY_DIRECTORY = {
     "api/binary": "peer_frames",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",
-    "node": "components interfaces maintenance node peers ready_handler",
+    "node": "components dispatch interfaces maintenance node peers ready_handler",
     "node/clocks": "cluster_time idle outages peer_clocks ticks",
     "node/cluster": "eligibility gossip hash_check members",
     "node/redis": "command_leader command_path pending_batch",

@@ -1,7 +1,8 @@
 """The node: Raft, the state machine and the log store, combined without sockets, clocks or threads.
 
 * `node.Node` schedules the work. Requests and peer messages go in, and each synchronous *iteration* produces frames and
-  responses. `components` wires the parts, `peers` dispatches frames, and `maintenance` has the periodic work.
+  responses. `components` wires the parts, `dispatch` routes the frames of `peers`, and `maintenance` has the periodic
+  work.
 * `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
 * `ready_handler` and `replication/` execute Raft's work, `cluster/` follows the members, and `clocks/` keeps
   the time.

@@ -59,7 +59,7 @@ class Components:
         self.machine = machine
         self.log = log
         self.ticks = Ticks()
-        self._host = host
+        self.host = host
         self._create_front_end()
         self._create_cluster_view()
         self._create_request_paths()
@@ -77,11 +77,11 @@ class Components:
         parameters = self.parameters
         self.outbox = Outbox()
         self.ingress = Ingress(
-            self.machine.table, self._host.run_soon,
+            self.machine.table, self.host.run_soon,
             value_limit_bytes=parameters.value_limit_bytes, open_limit_bytes=parameters.open_limit_bytes,
         )  # fmt: skip
         self.ingress.databases = parameters.databases
-        self.ingress.clock = self._host.clock
+        self.ingress.clock = self.host.clock
         self.ingress.random_bits = self.raft.rng.getrandbits
         self.machine.disk_reader.on_done = self.ingress.request_wake
         self.machine.history.wake = self.ingress.request_wake
@@ -91,7 +91,7 @@ class Components:
         )  # fmt: skip
 
     def _create_cluster_view(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
         self.hash_checker = HashChecker(parameters.node_id, timeout_ticks=parameters.status_expiry_ticks)
         self.gossip = Gossip(
             parameters, raft, host.transport, self.hash_checker, machine.table.hash_points, host.report
@@ -109,7 +109,7 @@ class Components:
         self.long_work = LongWork(raft, machine, self.ingress, self.gossip, self.time, host.clock)
 
     def _create_request_paths(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
         self.reads = ReadPath(parameters, raft, machine, self.ingress, host.clock, self.time)
         self.guard = AuthGuard(raft, machine)
         self.batcher = WriteBatcher(raft, self.ingress, self.guard)
@@ -123,7 +123,7 @@ class Components:
         self.ingress.newest_version = self.versions.newest
 
     def _create_replication(self, store: Store) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
         self.sender = RaftSender(raft, host.transport, self.staleness)
         self.persistence = Persistence(raft, self.log, self.sender)
         self.installer = SnapshotInstaller(
@@ -142,7 +142,7 @@ class Components:
         self.catch_up = CatchUpTracker(parameters, raft)
 
     def _create_redis_paths(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
         engine = Engine(
             machine.table, value_limit_bytes=parameters.value_limit_bytes,
             client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
@@ -166,7 +166,7 @@ class Components:
         engine.set_revision_clock(self.recent_reads.seconds_since)
 
     def _create_supervisors(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self._host
+        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
         self.eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
         self.disk_budget = DiskBudget(
             host.disk, machine, self.log, reserve_bytes=parameters.reserve_bytes, interval_ticks=parameters.status_ticks
@@ -198,7 +198,7 @@ class Components:
 
     def _removed(self, text: str) -> None:
         self.admin.removed()
-        self._host.on_removed(text)
+        self.host.on_removed(text)
 
     def _shard_changed(self) -> None:
         was_standby = self.time.is_standby

@@ -53,7 +53,7 @@ class Node:
         self.parts = parts
         self.raft = raft
         self.machine = machine
-        self.peers = Peers(self, parts, host)
+        self.peers = Peers(parts)
         self._readies = ReadyHandler(parts, self.peers)
         self._maintenance = Maintenance(parts, self.peers)
         self._lazy_apply = LazyApply()

@@ -1,86 +1,25 @@
-"""A node's side of its links: passes each frame from a peer to its component, and sends the node's status."""
+"""A node's view of its peers: the events of its links, the statuses that it exchanges, and a new cluster's start."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
 
-from fastkv._core.codes import Opcode
 from fastkv.node.components import Components
-from fastkv.node.interfaces import Addresses, Host
-from fastkv.wire.commands import decode_execute
-from fastkv.wire.peer import decode_append, decode_forward, decode_raft
-
-if TYPE_CHECKING:
-    from fastkv.node.node import Node
-
-_APPEND: Final = int(Opcode.APPEND)
-_RAFT: Final = int(Opcode.RAFT)
+from fastkv.node.interfaces import Addresses
 
 
 class Peers:
-    """Handles frames, and the events of links. Raft's messages go to `node`, which decides when to act on them."""
+    """Passes what the peers report, and what happens to their links, to the components that depend on it."""
 
-    def __init__(self, node: Node, parts: Components, host: Host) -> None:
-        self._node = node
+    def __init__(self, parts: Components) -> None:
         self._parts = parts
-        self._transport = host.transport
-        self._count_ticks = host.count_ticks
         self._campaigns_first = False
         """Whether this node starts a new cluster's first election as soon as the members have met."""
 
-    # -- frames --------------------------------------------------------------------------------------------------------
-
-    def handle_frame(
-        self, node_id: str, opcode: int, code: int, request_id: int, body: bytes, is_alone: bool = False
-    ) -> None:
-        """Handle a frame. Raise ValueError on a protocol violation; the caller must close the link.
-
-        `is_alone` means that nothing else has arrived with it on its connection.
-        """
-        parts = self._parts
-        if node_id in parts.members.wrong_disk_ids:
-            return
-        self._count_ticks()
-        if opcode == _APPEND:
-            self._node.handle_append(decode_append(node_id, parts.raft.node_id, body), len(body), is_alone=is_alone)
-        elif opcode == _RAFT:
-            self._node.handle_message(decode_raft(node_id, parts.raft.node_id, body), is_alone=is_alone)
-        else:
-            self._dispatch(node_id, opcode, code, request_id, body)
-            parts.ingress.request_wake()
-
-    def _dispatch(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
-        parts = self._parts
-        now = parts.ticks.request_now
-        if opcode == Opcode.FORWARD:
-            refuse = parts.ingress.refuse_writes
-            parts.writes.handle_forward(node_id, request_id, decode_forward(body), now, refuse, stamp=code)
-        elif opcode == Opcode.FORWARD_REPLY:
-            parts.writes.handle_forward_reply(node_id, request_id, code, body)
-        elif opcode == Opcode.EXECUTE:
-            parts.command_leader.receive(node_id, decode_execute(request_id, code, body), now)
-        elif opcode == Opcode.EXECUTE_REPLY:
-            parts.commands.handle_reply(request_id, code, body)
-        elif opcode == Opcode.PEER_STATUS:
-            self._handle_status(node_id, body)
-        elif opcode == Opcode.RECENT_READS:
-            parts.recent_reads.receive(body)
-        elif opcode == Opcode.SNAPSHOT_ASK:
-            if not parts.hash_checker.alarm:
-                parts.snapshots.handle_request(node_id, body)
-        elif opcode == Opcode.SNAPSHOT_CHUNK:
-            parts.fetch.handle_chunk(node_id, code, body)
-        elif opcode == Opcode.ADMIN:
-            parts.admin.handle_forward(node_id, request_id, body, now, stamp=code)
-        elif opcode == Opcode.ADMIN_REPLY:
-            parts.admin.handle_forward_reply(node_id, request_id, code, body)
-        else:
-            raise ValueError(f"unexpected opcode {opcode:#x} from a peer")
-
     # -- statuses ------------------------------------------------------------------------------------------------------
 
-    def _handle_status(self, node_id: str, body: bytes) -> None:
+    def handle_status(self, node_id: str, body: bytes) -> None:
+        """Handle a PEER_STATUS frame."""
         parts = self._parts
         now = parts.ticks.now
         status = parts.gossip.handle_status(node_id, body, now)
@@ -172,7 +111,7 @@ class Peers:
 
     def down(self, node_id: str) -> None:
         """Handle a connection that a peer's address has refused or closed, so that its process has probably ended."""
-        if self._parts.fetch.active and self._transport.reached:        # otherwise the fault may be on this side
+        if self._parts.fetch.active and self._parts.host.transport.reached:     # or the fault may be on this side
             self._parts.fetch.peer_down(node_id)
             self._parts.ingress.request_wake()
 

@@ -19,6 +19,7 @@ from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
 from fastkv.node import Host, Node, NodeParameters
+from fastkv.node.dispatch import handle_frame
 from fastkv.node.interfaces import Addresses, MemoryLagRecord
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
@@ -203,7 +204,7 @@ class Bench:
     def receive(self, message: Message) -> None:
         """Deliver a Raft message through its wire encoding."""
         for opcode, _, code, request_id, body in FrameReader(1 << 26).feed(encode_message(message)):
-            self.node.peers.handle_frame(message.frm, opcode, code, request_id, body, is_alone=True)
+            handle_frame(self.node, message.frm, opcode, code, request_id, body, is_alone=True)
         self.node.run_iteration()
 
     def ask(self, opcode: int, body: bytes) -> list[Answer]:

@@ -7,6 +7,7 @@ from typing import Any
 import orjson
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.messages import APPEND, APPEND_REPLY
@@ -21,7 +22,7 @@ STATUS: dict[str, Any] = {
 
 def receive_status(bench: Bench, node_id: str, **said: object) -> None:
     """A node tells what it is; one of the former release says nothing of versions."""
-    bench.node.peers.handle_frame(node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
+    handle_frame(bench.node, node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
 
 
 def set_membership(raft, membership) -> None:
@@ -56,5 +57,5 @@ def append(bench: Bench, *entries: tuple[int, bytes], commit: int = 0) -> None:
 def forward(bench: Bench, *entries: tuple[int, bytes], stamp: int = 0) -> None:
     """Deliver a batch that node-3 forwards with the ID 9."""
     body = encode_forward(9, segment(1, *entries).batch)[FRAME_HEADER_BYTES:]
-    bench.node.peers.handle_frame("node-3", Opcode.FORWARD, stamp, 9, body)
+    handle_frame(bench.node, "node-3", Opcode.FORWARD, stamp, 9, body)
     bench.node.run_iteration()

@@ -6,6 +6,7 @@ import orjson
 import pytest
 
 from fastkv._core.codes import Opcode, Status
+from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY, READ_INDEX, READ_INDEX_REPLY
@@ -252,7 +253,7 @@ def test_peer_statuses_are_exchanged_and_expire(three: Bench) -> None:
     assert (said["role"], said["term"]) == (0, 0)
     assert three.node.status().peers.get("node-2") is None
     body = orjson.dumps({**said, "role": 3, "term": 4})
-    three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
+    handle_frame(three.node, "node-2", Opcode.PEER_STATUS, 0, 0, body)
     status = three.node.status().peers.get("node-2")
     assert status is not None
     assert (status.role, status.term) == (3, 4)
@@ -263,10 +264,10 @@ def test_peer_statuses_are_exchanged_and_expire(three: Bench) -> None:
 @pytest.mark.parametrize("body", [b"", b"[]", b"{", b'{"role": "x"}', b"\xff"])
 def test_an_invalid_status_is_rejected(three: Bench, body: bytes) -> None:
     with pytest.raises(ValueError, match="status"):
-        three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
+        handle_frame(three.node, "node-2", Opcode.PEER_STATUS, 0, 0, body)
 
 
 @pytest.mark.parametrize("opcode", [Opcode.GET, Opcode.HELLO, 0x7F])
 def test_a_peer_cannot_send_client_requests(three: Bench, opcode: int) -> None:
     with pytest.raises(ValueError, match="opcode"):
-        three.node.peers.handle_frame("node-2", opcode, 0, 0, b"")
+        handle_frame(three.node, "node-2", opcode, 0, 0, b"")

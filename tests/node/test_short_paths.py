@@ -10,6 +10,7 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
+from fastkv.node.dispatch import handle_frame
 from fastkv.node.replication.lazy_apply import MAX_LAZY_BYTES
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import Message
@@ -42,7 +43,7 @@ def run_if_woken(bench):
 def deliver(bench, message, *, is_alone=True):
     """Deliver a message, and return whether it caused an iteration."""
     ((opcode, _, code, request_id, body),) = FrameReader(1 << 26).feed(encode_message(message))
-    bench.node.peers.handle_frame(message.frm, opcode, code, request_id, body, is_alone)
+    handle_frame(bench.node, message.frm, opcode, code, request_id, body, is_alone)
     return run_if_woken(bench)
 
 

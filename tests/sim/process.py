@@ -14,6 +14,7 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import decode_command
+from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.busy_signal import BUSY_FRAME
@@ -110,7 +111,7 @@ class Process:
                 self.service.peers.receive_reply(sender, code, request_id, body)
             else:
                 is_alone = self.world.events.chance(0.8)
-                self.node.peers.handle_frame(sender, opcode, code, request_id, body, is_alone)
+                handle_frame(self.node, sender, opcode, code, request_id, body, is_alone)
 
     def lost(self, peer: str) -> None:
         """Report that the link to a peer broke."""

@@ -8,6 +8,7 @@ from typing import Final, Protocol
 
 from fastkv._core.codes import Opcode
 from fastkv.node import Node
+from fastkv.node.dispatch import handle_frame
 from fastkv.service.node_service import NodeService
 from fastkv.wire.message_gaps import GAP_REPORT
 from fastkv.wire.peer import decode_publish
@@ -68,7 +69,7 @@ class PeerFrames:
             elif opcode == _PEER_REPLY:
                 self._service.peers.receive_reply(node_id, code, request_id, body)
             elif opcode != _TRACE:      # TRACE frames are ignored while tracing is off
-                self._node.peers.handle_frame(node_id, opcode, code, request_id, body, is_alone)
+                handle_frame(self._node, node_id, opcode, code, request_id, body, is_alone)
         except ValueError as error:
             # A decoder rejected the frame, so nothing has changed. The peer reconnects and Raft resends what is
             # missing.

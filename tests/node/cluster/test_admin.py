@@ -10,6 +10,7 @@ import pytest
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.node.cluster.admin import parse_change
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import AddMember, Member, Message, Promote, Remove, UpdateAddress
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
@@ -189,11 +190,11 @@ def test_a_follower_asks_the_leader_and_relays_its_answer(three: Bench) -> None:
     answers = ask(three, ADD)
     ((to, (_, _, request_id, body)),) = three.wire.take(Opcode.ADMIN)
     assert (to, orjson.loads(body)) == ("node-2", ADD)
-    three.node.peers.handle_frame("node-3", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # not whom we asked
+    handle_frame(three.node, "node-3", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # not whom we asked
     assert answers == []
-    three.node.peers.handle_frame("node-2", Opcode.ADMIN_REPLY, Status.CHANGE_REFUSED, request_id, b'{"error":"no"}')
+    handle_frame(three.node, "node-2", Opcode.ADMIN_REPLY, Status.CHANGE_REFUSED, request_id, b'{"error":"no"}')
     assert answers == [(Status.CHANGE_REFUSED, {"error": "no"})]
-    three.node.peers.handle_frame("node-2", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # once is enough
+    handle_frame(three.node, "node-2", Opcode.ADMIN_REPLY, Status.OK, request_id, b"{}")     # once is enough
     assert len(answers) == 1
 
 
@@ -237,7 +238,7 @@ def test_a_lost_response_is_an_unknown_outcome(three: Bench) -> None:
 def test_the_leader_answers_another_node(three: Bench) -> None:
     three.lead()
     (frame,) = FrameReader(1 << 20).feed(encode_frame(Opcode.ADMIN, 0, 0, 7, orjson.dumps({"do": "members"})))
-    three.node.peers.handle_frame("node-2", frame[0], frame[2], frame[3], frame[4])
+    handle_frame(three.node, "node-2", frame[0], frame[2], frame[3], frame[4])
     ((to, (_, status, request_id, body)),) = three.wire.take(Opcode.ADMIN_REPLY)
     assert (to, status, request_id) == ("node-2", Status.OK, 7)
     assert sorted(roles(orjson.loads(body))) == ["node-1", "node-2", "node-3"]
@@ -247,7 +248,7 @@ def test_the_leader_answers_another_node(three: Bench) -> None:
 def test_a_malformed_request_frame_closes_the_link(three: Bench, body: bytes) -> None:
     three.lead()
     with pytest.raises(ValueError, match=r".+"):
-        three.node.peers.handle_frame("node-2", Opcode.ADMIN, 0, 7, body)
+        handle_frame(three.node, "node-2", Opcode.ADMIN, 0, 7, body)
 
 
 def test_requests_map_to_membership_changes() -> None:

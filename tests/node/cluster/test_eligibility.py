@@ -7,6 +7,7 @@ import pytest
 
 from fastkv._core.codes import Opcode, Status
 from fastkv.node.cluster.eligibility import SILENCE, TransferReason, reason_name
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
 from tests.node.conftest import Answer, Bench
@@ -188,7 +189,7 @@ def says(bench: Bench, peer: str, *, room: bool) -> None:
         "role": FOLLOWER, "term": 1, "commit": 1, "applied": 1, "leader": "node-1", "raft": "h:1", "http": "h:2",
         "hashes": [], "disks": {}, "room": room,
     }  # fmt: skip
-    bench.node.peers.handle_frame(peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(said))
+    handle_frame(bench.node, peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(said))
 
 
 def test_a_leader_with_a_full_disk_transfers_to_a_member_with_free_space(three: Bench) -> None:

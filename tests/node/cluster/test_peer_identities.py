@@ -6,6 +6,7 @@ import orjson
 
 from fastkv._core.codes import Opcode, Status
 from fastkv.node.cluster.peer_identities import PeerIdentities
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import PRE_CANDIDATE, Member, Membership, Message, RecordDisk
 from fastkv.raft.messages import HEARTBEAT, PRE_VOTE, PRE_VOTE_REPLY, VOTE
 from tests.node.conftest import Bench
@@ -140,7 +141,7 @@ def test_a_peer_admitted_before_its_disk_was_known_is_then_ignored(three: Bench)
     set_membership(raft, raft.membership.with_member(Member("node-2", raft="there:2", disk=22)))
     three.node.parts.members.changed()
     assert three.addresses["node-2"] == ()
-    three.node.peers.handle_frame("node-2", 0xFF, 0, 0, b"")        # not even looked at
+    handle_frame(three.node, "node-2", 0xFF, 0, 0, b"")        # not even looked at
     assert three.node.peers.handle_hello("node-2", 22, "there:2") == (Status.OK, "")
     assert three.addresses["node-2"] == ("there:2",)
 
@@ -154,10 +155,10 @@ def test_a_peer_that_others_vouch_for_is_admitted_and_followed_but_not_counted(t
     """This node has missed that node-2 was replaced; node-3, who has applied more, has not."""
     raft = three.node.raft
     assert raft.membership.get("node-2") == Member("node-2", disk=2)
-    three.node.peers.handle_frame("node-3", Opcode.PEER_STATUS, 0, 0, status(0, node_2=99))
+    handle_frame(three.node, "node-3", Opcode.PEER_STATUS, 0, 0, status(0, node_2=99))
     assert three.node.peers.handle_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK, "it knows no more than we do"
     assert not three.node.peers.linked("node-2", 99)
-    three.node.peers.handle_frame("node-3", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
+    handle_frame(three.node, "node-3", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
     assert three.node.peers.handle_hello("node-2", 98, "there:2")[0] == Status.WRONG_DISK
     assert three.node.peers.handle_hello("node-2", 99, "there:2") == (Status.OK, "")
     assert three.node.peers.linked("node-2", 99)
@@ -169,7 +170,7 @@ def test_a_peer_that_others_vouch_for_is_admitted_and_followed_but_not_counted(t
 
 
 def test_a_peer_cannot_vouch_for_itself(three: Bench) -> None:
-    three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
+    handle_frame(three.node, "node-2", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
     assert three.node.peers.handle_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK
 
 
@@ -182,7 +183,7 @@ def test_a_removed_member_is_dropped_but_not_a_new_one_with_its_id(three: Bench)
     raft = three.node.raft
     three.node.parts.members.committed(raft.membership)
     assert three.node.peers.handle_hello("node-3", 3, "there:3") == (Status.OK, "")
-    three.node.peers.handle_frame("node-3", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
+    handle_frame(three.node, "node-3", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
     assert three.node.peers.handle_hello("node-2", 99, "there:2") == (Status.OK, "")
     for gone in ("node-2", "node-3"):
         set_membership(raft, without(raft.membership, gone))

@@ -7,6 +7,7 @@ import orjson
 from fastkv._core.codes import LIMITS_MIN_VERSION, Kind, LeaseOp, Opcode, Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY
 from fastkv.wire.transactions import encode_lease_argument
@@ -35,7 +36,7 @@ class Cluster(Bench):
             self.node.tick()
             for peer, limits in self.limits.items():
                 status = status_of(limits=list(limits), long_work=long_work)
-                self.node.peers.handle_frame(peer, Opcode.PEER_STATUS, 0, 0, status)
+                handle_frame(self.node, peer, Opcode.PEER_STATUS, 0, 0, status)
                 raft.step(Message(APPEND_REPLY, peer, "node-1", 1, index=raft.log.last_index))
                 raft.step(Message(HEARTBEAT_REPLY, peer, "node-1", 1))
             while self.store.jobs:

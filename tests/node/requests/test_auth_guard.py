@@ -7,6 +7,7 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv.kv.auth import AuthDocument
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.messages import HEARTBEAT
 from tests.kv.machine import put
@@ -69,7 +70,7 @@ def test_a_follower_rejects_such_a_write_once_it_has_the_new_rules(three: Bench,
     ((_, (_, _, forward_id, _)),) = three.wire.take(Opcode.FORWARD)
     if applies == "before":
         append(three, rules, commit=1)
-    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.PERMISSION_DENIED, forward_id, b"")
+    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.PERMISSION_DENIED, forward_id, b"")
     three.ticks(2)
     assert bool(answers) == (applies == "before")
     if applies == "after":
@@ -98,7 +99,7 @@ def test_an_admin_request_admitted_under_other_rules_is_rejected(leader: Bench) 
     change_rules(leader)
     acknowledge(leader)
     for request in (b'{"do": "rules", "set": "user", "name": "intruder"}', b'{"do": "transfer", "to": "node-2"}'):
-        leader.node.peers.handle_frame("node-2", Opcode.ADMIN, former, 7, request)
+        handle_frame(leader.node, "node-2", Opcode.ADMIN, former, 7, request)
         assert [frame[1] for _, frame in leader.wire.take(Opcode.ADMIN_REPLY)] == [Status.CHANGE_REFUSED]
 
 

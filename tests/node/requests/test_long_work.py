@@ -11,6 +11,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.requests import CommandBatch
 from fastkv.node.clocks import cluster_time
+from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, BUSY, HEARTBEAT
@@ -235,7 +236,7 @@ def test_a_follower_waits_for_its_leader_s_long_request(three, has_long_work):
     three.follow()
     answers = three.put(b"k")
     for _ in range(2 * three.node.parts.parameters.request_timeout_ticks):
-        three.node.peers.handle_frame("node-2", Opcode.PEER_STATUS, 0, 0, status_of(long_work=has_long_work))
+        handle_frame(three.node, "node-2", Opcode.PEER_STATUS, 0, 0, status_of(long_work=has_long_work))
         three.follow()
         three.ticks(1)
     assert [answer[0] for answer in answers] == ([] if has_long_work else [Status.OUTCOME_UNKNOWN])

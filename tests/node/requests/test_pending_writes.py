@@ -11,6 +11,7 @@ from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
 from fastkv.kv.checkpointer import Checkpointer
 from fastkv.kv.store import StoreFull
+from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.pending_writes import REPLY_BYTES
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT
@@ -124,11 +125,11 @@ def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(th
     forward_id, count = forwarded(three)
     assert count == 2
     results = RESULT.pack(Status.OK, FrameFlag.CREATED, 0, 0, 7) + RESULT.pack(Status.OK, 0, 0, 0, 8)
-    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
+    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
     three.node.run_iteration()
     assert first == [(Status.OK, FrameFlag.CREATED | FrameFlag.FORWARDED, 7, b"")]
     assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
-    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
+    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
     three.node.run_iteration()
     assert len(first) == 1, "an answer that comes twice is ignored"
 
@@ -136,7 +137,7 @@ def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(th
 def test_mismatched_results_are_rejected_and_answer_no_request(three: Bench) -> None:
     answer, forward_id = forward_one(three)
     with pytest.raises(ValueError, match="results"):
-        three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, b"\0" * 15)
+        handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, b"\0" * 15)
     assert answer == []
 
 
@@ -148,12 +149,12 @@ def test_results_may_come_in_parts(three: Bench) -> None:
     forward_id, _ = forwarded(three)
     for revision, answer in ((7, b"long"), (8, b"")):
         results = RESULT.pack(Status.OK, 0, 0, len(answer), revision) + answer
-        three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
+        handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
     three.node.run_iteration()
     assert first == [(Status.OK, FrameFlag.FORWARDED, 7, b"long")]
     assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
     with pytest.raises(ValueError, match="2 results for a batch of 3 commands"):
-        three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, bytes(32))
+        handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, bytes(32))
     three.node.peers.lost("node-2")
     three.node.run_iteration()
     assert [status for status, *_ in third] == [Status.OUTCOME_UNKNOWN]
@@ -178,7 +179,7 @@ def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> Non
 
 def test_only_the_forward_target_can_answer(three: Bench) -> None:
     answer, forward_id = forward_one(three)
-    three.node.peers.handle_frame("node-3", Opcode.FORWARD_REPLY, Status.OK, forward_id, RESULT.pack(0, 0, 0, 0, 1))
+    handle_frame(three.node, "node-3", Opcode.FORWARD_REPLY, Status.OK, forward_id, RESULT.pack(0, 0, 0, 0, 1))
     three.node.run_iteration()
     assert answer == []
 
@@ -218,11 +219,11 @@ def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> 
 
 def test_a_rejected_forward_is_retried(three: Bench) -> None:
     answer, forward_id = forward_one(three)
-    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.NOT_LEADER, forward_id, b"")
+    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.NOT_LEADER, forward_id, b"")
     three.ticks(1)
     again, _ = forwarded(three)
     assert again != forward_id
-    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.OK, again, RESULT.pack(0, 0, 0, 0, 3))
+    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, again, RESULT.pack(0, 0, 0, 0, 3))
     three.node.run_iteration()
     assert answer == [(Status.OK, FrameFlag.FORWARDED, 3, b"")]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Opcode, Status
 from fastkv._core.frontend.replies import CallbackSink
+from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT
 from tests.core.redis.local import reraise
@@ -83,7 +84,7 @@ def test_writes_that_the_leader_rejects_count_as_failed(three: Bench) -> None:
     three.put(b"a")
     three.node.run_iteration()
     ((_, (_, _, forward_id, _)),) = three.wire.take(Opcode.FORWARD)
-    three.node.peers.handle_frame("node-2", Opcode.FORWARD_REPLY, Status.NO_SPACE, forward_id, b"")
+    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.NO_SPACE, forward_id, b"")
     assert counts(three) == (0, 1)
 
 

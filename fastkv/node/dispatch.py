@@ -1,0 +1,61 @@
+"""Passes each frame from a peer to the part of a node that it is for."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fastkv._core.codes import Opcode
+from fastkv.node.node import Node
+from fastkv.wire.commands import decode_execute
+from fastkv.wire.peer import decode_append, decode_forward, decode_raft
+
+_APPEND: Final = int(Opcode.APPEND)
+_RAFT: Final = int(Opcode.RAFT)
+
+
+def handle_frame(
+    node: Node, node_id: str, opcode: int, code: int, request_id: int, body: bytes, is_alone: bool = False
+) -> None:
+    """Handle a frame from `node_id`. Raise ValueError on a protocol violation; the caller must close the link.
+
+    `is_alone` means that nothing else has arrived with it on its connection.
+    """
+    if node_id in node.parts.members.wrong_disk_ids:
+        return
+    node.parts.host.count_ticks()
+    if opcode == _APPEND:
+        node.handle_append(decode_append(node_id, node.raft.node_id, body), len(body), is_alone=is_alone)
+    elif opcode == _RAFT:
+        node.handle_message(decode_raft(node_id, node.raft.node_id, body), is_alone=is_alone)
+    else:
+        _handle_other_frame(node, node_id, opcode, code, request_id, body)
+        node.ingress.request_wake()
+
+
+def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
+    parts = node.parts
+    now = parts.ticks.request_now
+    if opcode == Opcode.FORWARD:
+        refuse = parts.ingress.refuse_writes
+        parts.writes.handle_forward(node_id, request_id, decode_forward(body), now, refuse, stamp=code)
+    elif opcode == Opcode.FORWARD_REPLY:
+        parts.writes.handle_forward_reply(node_id, request_id, code, body)
+    elif opcode == Opcode.EXECUTE:
+        parts.command_leader.receive(node_id, decode_execute(request_id, code, body), now)
+    elif opcode == Opcode.EXECUTE_REPLY:
+        parts.commands.handle_reply(request_id, code, body)
+    elif opcode == Opcode.PEER_STATUS:
+        node.peers.handle_status(node_id, body)
+    elif opcode == Opcode.RECENT_READS:
+        parts.recent_reads.receive(body)
+    elif opcode == Opcode.SNAPSHOT_ASK:
+        if not parts.hash_checker.alarm:
+            parts.snapshots.handle_request(node_id, body)
+    elif opcode == Opcode.SNAPSHOT_CHUNK:
+        parts.fetch.handle_chunk(node_id, code, body)
+    elif opcode == Opcode.ADMIN:
+        parts.admin.handle_forward(node_id, request_id, body, now, stamp=code)
+    elif opcode == Opcode.ADMIN_REPLY:
+        parts.admin.handle_forward_reply(node_id, request_id, code, body)
+    else:
+        raise ValueError(f"unexpected opcode {opcode:#x} from a peer")
