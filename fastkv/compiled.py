@@ -13,7 +13,7 @@ import sys
 from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
 
 _BY_DIRECTORY = {
-    "": "raft_log_types",
+    "": "capabilities raft_log_types",
     "api/binary": "peer_frames",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple, TypeVar
 SLOT_COUNT = 16384
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 MAX_SHARDS = 32
-RETIREMENT_MIN_VERSION = 11
 
 T = TypeVar("T")
 

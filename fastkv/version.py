@@ -1,7 +1,7 @@
 """The release version, and the range of protocol versions that this release supports.
 
-`_core/codes.pxd` defines the protocol version that introduced each feature (`*_MIN_VERSION`). docs/upgrades.md
-describes the versions and the compatibility guarantees.
+`fastkv.capabilities` lists what each protocol version can do. docs/upgrades.md describes the versions and the
+compatibility guarantees.
 """
 
 __version__ = "0.6.0.dev0"

@@ -12,8 +12,8 @@ ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
 LEAVES = {
-    "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream", "raft_log_types",
-    "rdb", "redaction", "shard_map", "support", "version",
+    "capabilities", "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream",
+    "raft_log_types", "rdb", "redaction", "shard_map", "support", "version",
 }  # fmt: skip
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
@@ -22,6 +22,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "_core": {"rdb", "shard_map"},
     "support": set(),
     "version": set(),
+    "capabilities": {"_core", "version"},
     "compiled": set(),
     "raft_log_types": {"_core"},
     "extensions": set(),

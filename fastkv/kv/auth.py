@@ -25,9 +25,8 @@ from fastkv._core.codes import (
 )
 from fastkv._core.key_set import EVERY_DB, KeySet
 from fastkv._core.log.command import prefix_end
+from fastkv.capabilities import EXTENDED_USERS_MIN_VERSION, capabilities_of
 
-EXTENDED_MIN_VERSION = 11
-"""The protocol version for long names, several passwords, or a user's ranges that do not fit inline (`KeySet`)."""
 ADMIN = "admin"
 """The built-in role with every permission."""
 RIGHTS = ("status", "log", "backup", "members", "users")
@@ -35,7 +34,7 @@ RIGHTS = ("status", "log", "backup", "members", "users")
 leader, and manage users.
 """
 OLD_NAME_BYTES = 255
-"""The limit for the name of a user or a role below `EXTENDED_MIN_VERSION`."""
+"""The limit for the name of a user or a role without the capability `extended_users`."""
 TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 TOKEN_NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
@@ -111,7 +110,7 @@ class AuthDocument:
     def min_version(self) -> int:
         """The protocol version that all nodes need to load this document."""
         if self._is_extended():
-            return EXTENDED_MIN_VERSION
+            return EXTENDED_USERS_MIN_VERSION
         granted = [each for role in self.roles.values() for each in (*role.reads, *role.writes)]
         if any(len(each[0]) > OLD_KEY_BYTES or len(each[1]) > OLD_KEY_BYTES + 1 for each in granted):
             return LARGE_KEY_MIN_VERSION
@@ -119,6 +118,11 @@ class AuthDocument:
             return LOGINS_MIN_VERSION
         names_database = any(len(each) > 2 for each in granted)
         return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
+
+    @property
+    def needs_extended_users(self) -> bool:
+        """Whether only a version with the capability `extended_users` can load this document."""
+        return capabilities_of(self.min_version).extended_users
 
     def _is_extended(self) -> bool:
         if any(len(name.encode()) > OLD_NAME_BYTES for name in (*self.users, *self.roles)):

@@ -26,8 +26,6 @@ import orjson
 
 from fastkv.kv.auth import AuthDocument, User, decode_user, encode_user
 
-HISTORY_MIN_VERSION = 11
-
 _SECTIONS = ("users", "roles", "tokens")
 _REQUIRED = "required"
 _PASSWORDS = "passwords"

@@ -17,6 +17,7 @@ from fastkv._core.codes import MAX_BYTES_PER_ENTRY, Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.limits import RequestLimits
 from fastkv._core.state.apply import SLICE_WORK, Table
+from fastkv.capabilities import UNKNOWN, Capabilities
 from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.checkpointer import Checkpointer, CheckpointPolicy
 from fastkv.kv.disk_reads import DiskReader
@@ -88,6 +89,8 @@ class StateMachine:
         self.applied_term = meta.applied_term
         self.membership = b""
         """Body of the last applied ENTRY_CONFIG; empty before the first."""
+        self.capabilities: Capabilities = UNKNOWN
+        """Those of the applied membership's protocol version. The node sets them, and its components read them here."""
         self._set_membership(meta.membership)
         self.scan_views = ScanViews(
             limit=max_views,

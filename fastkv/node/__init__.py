@@ -7,6 +7,7 @@
 * `ready_handler` and `replication/` execute Raft's work, `cluster/` follows the members, and `clocks/` keeps
   the time.
 * `status` reports the node's state as plain values, and `readiness` decides whether it keeps up with the cluster.
+* `upgrade` has what runs only in a cluster with an older protocol version.
 * `interfaces` defines what a node needs from its environment.
 
 The server runs a node on uvloop and real disks. The simulator runs the same code on a virtual clock, network and disk.

@@ -7,6 +7,7 @@ from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.engine import Engine
+from fastkv.capabilities import capabilities_of
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
 from fastkv.node.clocks.cluster_time import ClusterTime
@@ -192,9 +193,8 @@ class Components:
 
     def _follow_version(self) -> None:
         version = self.versions.cluster
-        self.ingress.protocol_version = version
-        self.writes.version = version
-        self.time.version = version
+        self.machine.capabilities = capabilities_of(version)
+        self.ingress.protocol_version = version     # Cython compares it with the version that each request needs
 
     def _removed(self, text: str) -> None:
         self.admin.removed()

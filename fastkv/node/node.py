@@ -17,6 +17,7 @@ from fastkv._core.codes import Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.command_ingress import Pending
 from fastkv._core.state.leases import Leases
+from fastkv.capabilities import Capabilities
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import Store
 from fastkv.node.cluster.admin import AdminCallback, Request
@@ -74,6 +75,11 @@ class Node:
         self.versions = parts.versions
         self.disk_budget = parts.disk_budget
         self.idle = parts.idle
+
+    @property
+    def capabilities(self) -> Capabilities:
+        """What the cluster's committed protocol version can do; nothing until this node knows that version."""
+        return self.machine.capabilities
 
     # -- scheduling ----------------------------------------------------------------------------------------------------
 

@@ -32,7 +32,7 @@ from typing import Any
 import lmdb
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.codes import LEASE_OWNER_MIN_VERSION
+from fastkv.capabilities import capabilities_of
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
 from fastkv.file_kinds import BBOLT, identify_file
@@ -356,7 +356,7 @@ def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
     cluster, previous = plan.config.cluster, Membership.decode(meta.membership)
     members = replace(initial_membership(cluster), removed=previous.without(previous.members).removed)
     # Older releases cannot read the records of these versions. Below them, all releases must restore alike.
-    if previous.version >= LEASE_OWNER_MIN_VERSION:
+    if capabilities_of(previous.version).lease_owners:
         members = replace(members, version=previous.version, limits=previous.limits if plan.standby else ())
     check_version_supported(members, cluster.protocol_version, str(plan.file))
     return members

@@ -32,6 +32,7 @@ from typing import Final, cast
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.base_connection import send_directly
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
+from fastkv.capabilities import Capabilities, capabilities_of
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses
@@ -58,8 +59,6 @@ OFFERED_BYTES = 4 << 20
 """Best-effort frames are dropped while more than this is queued for a peer, except in a burst."""
 BURST_SHARE = 8
 """The share of the largest frame that a burst may take. The messages of a transaction cannot wait for each other."""
-BUSY_MIN_VERSION = 6
-"""Older nodes ignore BUSY, so they get no connection for it."""
 BACKPRESSURE_S = 1.0
 """How long publishers wait for a peer that has half of OFFERED_BYTES queued, before it counts as stuck."""
 PING_INTERVAL_S = 1.0
@@ -434,10 +433,10 @@ class PeerLinks:
         peer = self._peers.get(node_id)
         return peer is not None and peer.link is not None and peer.link.ready
 
-    def linked_with(self, version: int) -> list[str]:
-        """Return the peers whose link is up and has at least this protocol version."""
+    def link_capabilities(self) -> dict[str, Capabilities]:
+        """Return the peers whose link is up, each with the capabilities of the version negotiated for it."""
         links = [(name, peer.link) for name, peer in self._peers.items()]
-        return [name for name, link in links if link is not None and link.ready and link.version >= version]
+        return {name: capabilities_of(link.version) for name, link in links if link is not None and link.ready}
 
     def is_responsive(self, node_id: str) -> bool:
         """Return whether the link to this peer is up, and its ping is not overdue."""
@@ -618,7 +617,7 @@ class PeerLinks:
         link.closed.add_done_callback(lambda _: second.abort())
         if second.ready:
             link.join(second)
-            if self._busy_interval_ms and link.version >= BUSY_MIN_VERSION:
+            if self._busy_interval_ms and capabilities_of(link.version).busy_signal:
                 self._start_busy_signal(name, link, hello)
         elif second.refusal is None:
             link.abort()

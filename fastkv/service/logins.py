@@ -14,7 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
-from fastkv._core.codes import LOGINS_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.redis.renew_logins import LOGIN, RENEW_LOGINS, last_expiry_ms
 from fastkv.node import Node
 from fastkv.service.command_request import CommandRequest
@@ -26,7 +26,6 @@ PREFIX = "_"
 REUSE_SHARE = 6
 """For this fraction of the TTL, a user's logins at one node get the same token, so most need no write."""
 RETRY_S = 1.0
-GROUPS_MIN_VERSION = 11
 MAX_WRITES_PER_RETRY = 32
 """Each write replaces the record of a group, so renewing all at once would delay other requests."""
 
@@ -91,7 +90,7 @@ class Logins:
     @property
     def are_supported(self) -> bool:
         """Whether every node can check these tokens."""
-        return self._node.versions.cluster >= LOGINS_MIN_VERSION
+        return self._node.capabilities.logins
 
     def _records_of(self, group: bytes) -> tuple[bytes, bytes]:
         """Return the applied records that may have a group's tokens. Those of earlier releases have no group."""
@@ -167,7 +166,7 @@ class Logins:
             then()
 
         words = [RENEW_LOGINS, b"%d" % now_ms, renewed]
-        if self._node.versions.cluster >= GROUPS_MIN_VERSION:
+        if self._node.capabilities.login_groups:
             words.append(group)
         self._commands.write(UNRESTRICTED, CommandRequest([words]), lambda reply: done(reply.status))
 

@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any, TypedDict
 
-from fastkv._core.codes import QUOTAS_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.redis.set_quota import SET_QUOTA
 from fastkv._core.state.capacity.quotas import CLUSTER, MAX_QUOTA_BYTES, POLICY_NAMES
@@ -130,7 +130,7 @@ class Maintenance:
         def submit(failure: Failure | None) -> None:
             if failure is not None:
                 done(failure)
-            elif self._node.versions.cluster >= QUOTAS_MIN_VERSION:
+            elif self._node.capabilities.quotas:
                 self._commands.write(UNRESTRICTED, command, done)
             else:
                 deliver(Status.UNSUPPORTED, {"error": QUOTAS_UNSUPPORTED})

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 
 from fastkv._core.clock import boot_time_ns
 from fastkv.service.peer_requests import Links, PeerRequests
-from fastkv.wire.message_gaps import GAP_REPORT_MIN_VERSION, GapReport, decode_gap_report, encode_gap_report
+from fastkv.wire.message_gaps import GapReport, decode_gap_report, encode_gap_report
 from fastkv.wire.peer_requests import ClientCommand
 
 REPORT_INTERVAL_S = 0.25
@@ -98,7 +98,7 @@ class MessageGaps:
     def report(self, peer: str) -> None:
         """Tell a peer what it should have received. Call this whenever its link has come up or gone down."""
         missed_ns = self._missed_ns.get(peer, 0)
-        receivers = self._links.linked_with(GAP_REPORT_MIN_VERSION)
+        receivers = self._receivers()
         if peer not in receivers and peer in self._requests.linked:
             if missed_ns > self._told_ns.get(peer, 0):
                 self._told_ns[peer] = missed_ns
@@ -125,7 +125,7 @@ class MessageGaps:
         report = decode_gap_report(body)
         is_direct = report.origin == sender
         if report.target != self._node_id:
-            if is_direct and report.target in self._links.linked_with(GAP_REPORT_MIN_VERSION):
+            if is_direct and report.target in self._receivers():
                 self._send(report.target, encode_gap_report(report))
             return
         if report.missed_ns and report.missed_ns != self._handled_ns.get(report.origin):
@@ -136,3 +136,7 @@ class MessageGaps:
             self.received[sender] = report.sent
             if report.sent:     # otherwise the sender has restarted
                 self.on_gap(f"the link from {sender} has lost messages", report.now_ns - report.published_ns)
+
+    def _receivers(self) -> list[str]:
+        """Return the peers that have a link and understand a report."""
+        return [peer for peer, link in self._links.link_capabilities().items() if link.gap_reports]

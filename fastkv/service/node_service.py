@@ -12,10 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from fastkv._core.codes import PUBLISH_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.limits import RequestLimits
+from fastkv.capabilities import Capabilities
 from fastkv.config import NodeConfig
 from fastkv.kv.auth import AuthDocument
 from fastkv.net.tls import NodeTls
@@ -177,10 +178,10 @@ class NodeService:
     def publish(self, channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> None:
         """Send a pub/sub message to all other nodes. If a link is down or congested, `gaps` reports the loss.
 
-        A node delivers it once it has applied the entry at `after_index`. Before protocol version 9, a node would treat
-        a `sharded` message as an ordinary one, so the caller must check the cluster's version.
+        A node delivers it once it has applied the entry at `after_index`. Without `shard_channels`, a node would treat
+        a `sharded` message as an ordinary one, so the caller must check that capability.
         """
-        if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
+        if self._node.capabilities.publishing:
             skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
             self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
         else:
@@ -291,9 +292,9 @@ class NodeService:
         return self._node.applied_index
 
     @property
-    def protocol_version(self) -> int:
-        """The cluster's protocol version."""
-        return self._node.versions.cluster
+    def capabilities(self) -> Capabilities:
+        """What the cluster's committed protocol version can do."""
+        return self._node.capabilities
 
     @property
     def time_ms(self) -> int:

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, NamedTuple, Protocol
 
-from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
+from fastkv.capabilities import UNKNOWN, Capabilities
 from fastkv.wire.peer_requests import PeerReply, PeerRequest, decode_request, encode_reply, encode_request
 
 log = logging.getLogger(__name__)
@@ -35,7 +35,7 @@ class Links(Protocol):
     def send(self, node_id: str, frame: bytes) -> bool: ...
     def offer(self, frame: bytes) -> list[str]: ...
     def is_draining(self) -> bool: ...
-    def linked_with(self, version: int) -> list[str]: ...
+    def link_capabilities(self) -> dict[str, Capabilities]: ...
     def is_responsive(self, node_id: str) -> bool: ...
     def states(self) -> dict[str, LinkState]: ...
 
@@ -56,7 +56,7 @@ class PeerRequests:
     @property
     def linked(self) -> list[str]:
         """The peers that have a link and support these requests."""
-        return self._links.linked_with(PEER_REQUEST_MIN_VERSION)
+        return [peer for peer, link in self._links.link_capabilities().items() if link.peer_requests]
 
     @property
     def reachable(self) -> list[str]:
@@ -68,9 +68,13 @@ class PeerRequests:
         for listener in self.link_listeners:
             listener(peer)
 
-    def has_link(self, peer: str, version: int = 0) -> bool:
-        """Return whether a peer has a link of at least this protocol version."""
-        return peer in self._links.linked_with(version)
+    def has_link(self, peer: str) -> bool:
+        """Return whether a peer has a link."""
+        return peer in self._links.link_capabilities()
+
+    def capabilities_of(self, peer: str) -> Capabilities:
+        """Return the capabilities of the link to a peer; none if it is down."""
+        return self._links.link_capabilities().get(peer, UNKNOWN)
 
     @property
     def link_states(self) -> dict[str, LinkState]:

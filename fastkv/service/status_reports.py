@@ -7,10 +7,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from fastkv.capabilities import capabilities_of
 from fastkv.config import NodeConfig
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
-from fastkv.node.clocks.correction import CORRECTION_MIN_VERSION, EARLIEST_PLAUSIBLE_MS, REPORTED_SKEW_MS
+from fastkv.node.clocks.correction import EARLIEST_PLAUSIBLE_MS, REPORTED_SKEW_MS
 from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.advertised import advertised_address
@@ -216,7 +217,7 @@ def _clock_problem(node: NodeStatus) -> str:
     if abs(node.clock_skew_ms) > REPORTED_SKEW_MS:
         direction = "ahead of" if node.clock_skew_ms > 0 else "behind"
         text = f"this node's clock is {abs(node.clock_skew_ms) / 1000:.0f} s {direction} the cluster's time"
-        if node.cluster_version < CORRECTION_MIN_VERSION:
+        if not capabilities_of(node.cluster_version).clock_correction:
             return f"{text}, which cannot be corrected until all nodes are upgraded"
         return f"{text}, which follows the clocks of a majority"
     if node.time_known and node.unix_ms < EARLIEST_PLAUSIBLE_MS:

@@ -10,8 +10,6 @@ from fastkv._core.frontend.frames import encode_frame
 
 GAP_REPORT = 2
 """The `code` of such a frame."""
-GAP_REPORT_MIN_VERSION = 11
-"""Older nodes would take the report for a message."""
 _HEADER = struct.Struct("<QQQQH")
 
 

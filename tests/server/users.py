@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from fastkv._core.frontend.request_metrics import RequestStats
+from fastkv.capabilities import capabilities_of
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import AuthDocument, apply_change
 from fastkv.service.authentication import Authenticator, hash_password
@@ -38,6 +39,6 @@ def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
     time = SimpleNamespace(now_ms=now_ms, unix_ms=now_ms)
     node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=time)
     node.ingress = SimpleNamespace(table=SimpleNamespace(logins={}))
-    node.versions = SimpleNamespace(cluster=PROTOCOL_VERSION)
+    node.capabilities = capabilities_of(PROTOCOL_VERSION)
     logins = Logins(node, None, 3600)
     return Authenticator(node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True))

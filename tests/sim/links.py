@@ -10,6 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode, Status
+from fastkv.capabilities import Capabilities, capabilities_of
+from fastkv.version import PROTOCOL_VERSION
 from tests.sim.durability import FRAME_HEADER_BYTES, NEEDS_DURABILITY, check_frame
 
 if TYPE_CHECKING:
@@ -129,9 +131,9 @@ class Links:
         """Return whether there is a link. Pings are not simulated."""
         return node_id in self._up
 
-    def linked_with(self, version: int) -> list[str]:
+    def link_capabilities(self) -> dict[str, Capabilities]:
         """Return the peers that have a link. All support the newest version."""
-        return list(self._up)
+        return dict.fromkeys(self._up, capabilities_of(PROTOCOL_VERSION))
 
     @property
     def reached(self) -> dict[str, str]:

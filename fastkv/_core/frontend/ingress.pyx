@@ -62,6 +62,22 @@ cdef class WriteBatch:
         return self.waiters.entries
 
 
+cdef inline bint has_random_session_ids(Ingress ingress) noexcept:
+    return ingress.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION
+
+
+cdef inline bint has_lease_owners(Ingress ingress) noexcept:
+    return ingress.protocol_version >= LEASE_OWNER_MIN_VERSION
+
+
+cdef inline bint has_large_results(Ingress ingress) noexcept:
+    return ingress.protocol_version >= LARGE_RESULTS_MIN_VERSION
+
+
+cdef inline bint has_strict_apply(Ingress ingress) noexcept:
+    return ingress.protocol_version >= STRICT_APPLY_MIN_VERSION
+
+
 cdef class Ingress:
     """Batches requests and calls `on_wake` once per event-loop iteration to wake the node.
 
@@ -151,7 +167,7 @@ cdef class Ingress:
                 sink, request_id, operation.opcode, db, (<char*>command.value)[:command.value_len], 0)
         if not self.protocol_version and needs.version > 1 and not confirmed:       # its entry depends on the version
             return write_when_confirmed(self, sink, request_id, operation.opcode, db, (<char*>body)[:nbytes])
-        if needs.lease and sink.grants is not None and self.protocol_version < LEASE_OWNER_MIN_VERSION:
+        if needs.lease and sink.grants is not None and not has_lease_owners(self):
             # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
             parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
             if not confirmed and not may_write_everything(&user):
@@ -164,7 +180,7 @@ cdef class Ingress:
         batch = self.batch_for_version(needs.version)
         if self.separates_keep_alives and is_keep_alive(operation, &command):
             batch = self.deferred
-        if needs.lease and sink.grants is not None and self.protocol_version >= LEASE_OWNER_MIN_VERSION:
+        if needs.lease and sink.grants is not None and has_lease_owners(self):
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
         else:
             entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
@@ -172,9 +188,9 @@ cdef class Ingress:
             return 0
         memcpy(entry, body, nbytes)
         entry[3] = command.db
-        if self.protocol_version >= STRICT_APPLY_MIN_VERSION:
+        if has_strict_apply(self):
             entry[2] |= node_flags(operation.kind)
-        elif operation.opcode == Opcode.TXN and self.protocol_version >= LARGE_RESULTS_MIN_VERSION:
+        elif operation.opcode == Opcode.TXN and has_large_results(self):
             entry[2] |= <uint8_t>CommandFlag.LARGE_RESULTS
         complete_command(operation, &command, entry + nbytes, append_limit_bytes(self))
         batch.entries.needs_time = batch.entries.needs_time or needs.time
@@ -259,7 +275,7 @@ cdef class Ingress:
             return write_when_confirmed(self, sink, request_id, Opcode.SESSION, 0, (<char*>body)[:nbytes])
         # This node's limit goes into the log, so that all nodes apply the entry identically.
         store_u32(entry + 4, self.session_limit)
-        if self.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION:
+        if has_random_session_ids(self):
             entry_bytes = SESSION_WITH_ID_BYTES
             store_u64(entry + SESSION_ENTRY_BYTES, self.random_bits(SESSION_NUMBER_BITS) or 1)
         proposed = self.propose(self.writes, sink, request_id, Opcode.SESSION, Kind.ENTRY_SESSION, entry_bytes)

@@ -79,11 +79,15 @@ cdef inline bint is_valid_copy(const uint8_t* body, Py_ssize_t nbytes) noexcept 
     return nbytes >= 0 and load_u32(body + COPY_HEADER_BYTES) == nbytes
 
 
+cdef inline bint has_many_leases(Keyspace keys) noexcept:
+    return keys.limits.version >= MANY_LEASES_MIN_VERSION
+
+
 cdef bint refuse_grant(Keyspace keys, Result* result) noexcept:
     """Set the result and return True if the cluster has as many leases as it may have."""
     if keys.leases.count < OLD_LEASES:
         return False
-    if keys.limits.is_agreed and keys.limits.version >= MANY_LEASES_MIN_VERSION:
+    if keys.limits.is_agreed and has_many_leases(keys):
         if not keys.exceeds(Limit.LEASE_COUNT, keys.leases.count + 1):
             return False
         result.payload = <const uint8_t*>keys.refusal
@@ -571,7 +575,7 @@ cdef class Table(Keyspace):
         while expiry != NULL and expiry.deadline <= self.leases.time_ms and weight < limit and leases_left:
             weight += expiry_weight(expiry)
             if expiry.is_lease:
-                leases_left -= self.limits.version >= MANY_LEASES_MIN_VERSION
+                leases_left -= has_many_leases(self)
                 expired += (<Lease*>expiry).count
                 self.remove_lease(<Lease*>expiry, Cause.EXPIRED)
             else:

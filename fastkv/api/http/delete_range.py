@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Status
+from fastkv._core.codes import MAX_KEY_BYTES, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.cross_shard import identity_of, note_range, spawn
 from fastkv.api.http.kv import write_error
@@ -40,7 +40,7 @@ def delete_prefix(context: Context, request: Request) -> None:
     keys = DeleteRange(prefix, prefix_end(prefix), db)
     require_slot(context, keys.start, keys.end)
     note_range(context, request, Finding.DELETION, keys.start, keys.end)
-    if service.protocol_version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
+    if not service.capabilities.range_deletions or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")
         _delete_each_key(context, request, keys, Tally())

@@ -14,8 +14,6 @@ from fastkv._core.redis.commands.scripting import Scripts
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.wire.peer_requests import FlushScripts, PeerReply
 
-FLUSH_REQUEST_MIN_VERSION = 11
-
 
 class ScriptFlushes:
     """The latest flush that this node knows."""

@@ -10,8 +10,6 @@ from dataclasses import dataclass, field
 from fastkv.api.redis.script_flushes import ScriptFlushes
 from fastkv.service.node_service import NodeService
 
-SHARING_MIN_VERSION = 6
-"""Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
 CHANNEL = b"\0scripts"
 """The internal channel on which nodes share loaded scripts."""
 FLUSH_CHANNEL = b"\0script-flush"
@@ -49,7 +47,7 @@ class ScriptSharing:
         """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""
         missing = {name.lower() for name in names if self._scripts.source(name) is None}
         peers = sum(map(self._service.peers.is_responsive, self._service.peers.link_states)) if missing else 0
-        if peers and self._service.protocol_version >= SHARING_MIN_VERSION:
+        if peers and self._service.capabilities.internal_channels:
             await asyncio.gather(*(self._fetch_one(name, peers) for name in missing if len(name) == SHA_BYTES))
 
     async def _fetch_one(self, name: bytes, peers: int) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
 
-from fastkv._core.codes import PIPELINING_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.client_state import FastPath, MessageRoute
 from fastkv._core.redis.redis_connection import RedisConnection
@@ -33,9 +33,10 @@ from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
 from fastkv.api.redis.replies import CommandError, EncodedReply, Reply
-from fastkv.api.redis.script_sharing import SHARING_MIN_VERSION, ScriptSharing
+from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.api.redis.watched_keys import WatchedKeys
+from fastkv.capabilities import Capabilities
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
@@ -106,7 +107,7 @@ class ClientRegistry:
 
     def share(self, channel: bytes, message: bytes) -> None:
         """Send a message on an internal channel, if all nodes understand it. It may be lost."""
-        if self.service.protocol_version >= SHARING_MIN_VERSION:
+        if self.service.capabilities.internal_channels:
             self.service.publish(channel, message)
 
     def add_session(self, connection: RedisConnection) -> Session:
@@ -197,7 +198,7 @@ class Session:
         return self.id in self.clients.sessions
 
     def _labelled(self, request: CommandRequest) -> CommandRequest:
-        is_supported = self.service.protocol_version >= PIPELINING_MIN_VERSION
+        is_supported = self.service.capabilities.client_labels
         return request._replace(label=self.state.label if is_supported else None, no_touch=self.state.no_touch)
 
     @property
@@ -263,11 +264,11 @@ class Session:
         async with self.timeout(Status.TIMEOUT):
             await call_service(self.service.kv.confirm)
 
-    async def require_version(self, version: int, what: str) -> None:
-        """Raise CommandError if the cluster has not reached the protocol version that the command `what` needs."""
-        if self.service.protocol_version < version:
+    async def require_capability(self, is_supported: Callable[[Capabilities], bool], what: str) -> None:
+        """Raise CommandError if the cluster lacks the capability that the command `what` needs."""
+        if not is_supported(self.service.capabilities):
             await self.confirm_state()      # this node may only be lagging
-        if self.service.protocol_version < version:
+        if not is_supported(self.service.capabilities):
             problem = f"{what} is not supported until all nodes of the cluster are upgraded; nothing was done"
             raise error_for_status(Status.UNSUPPORTED, problem.encode())
 

@@ -29,12 +29,12 @@ import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, OUTAGE_MIN_VERSION, Kind
+from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.marks import mark
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.clocks.correction import CORRECTION_MIN_VERSION, TOLERATED_ERROR_MS, Correction, becomes_plausible
+from fastkv.node.clocks.correction import TOLERATED_ERROR_MS, Correction, becomes_plausible
 from fastkv.node.clocks.deadlines import Deadlines
 from fastkv.node.clocks.outages import Outages
 from fastkv.node.clocks.peer_clocks import PeerClocks
@@ -109,8 +109,6 @@ class ClusterTime:
         self._from_ns = self._at_ns = 0
         self._term = 0
         """The term of the leader from which this time derives; 0 if the time is unknown."""
-        self.version = 0
-        """The cluster's protocol version."""
         self._written_ms = machine.table.leases.time_ms
         self._written_term = machine.applied_term if self._written_ms else 0
         """The term in which the log's time was last set, or a later one. The time of an earlier term may be ahead."""
@@ -271,7 +269,7 @@ class ClusterTime:
 
     @property
     def _has_pausable_leases(self) -> bool:
-        return self._machine.table.leases.pausable_count > 0 and self.version >= OUTAGE_MIN_VERSION
+        return self._machine.table.leases.pausable_count > 0 and self._machine.capabilities.pausable_leases
 
     def note_availability(self, age_ms: int) -> None:
         """Note that a leader had a majority `age_ms` ago. Call this on each tick while pausable leases exist."""
@@ -331,7 +329,7 @@ class ClusterTime:
         allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
         wall_ms = self._median_ms(now, wall_clocks=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
         lag_ms = 0 if wall_ms is None else wall_ms - self.unix_ms
-        if lag_ms > CATCH_UP_LIMIT_MS and self.version >= CORRECTION_MIN_VERSION:
+        if lag_ms > CATCH_UP_LIMIT_MS and self._machine.capabilities.clock_correction:
             return      # unlike these steps, a correction can be undone
         if lag_ms > TOLERATED_LAG_MS and not self._deadlines.any_pending(self.now_ms):
             self._count_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
@@ -340,7 +338,8 @@ class ClusterTime:
 
     def _correct(self, now: int, *, is_urgent: bool = False) -> None:
         """Propose a new offset if the wall clocks of a majority are all ahead of Unix time, or all behind it."""
-        if self.version < CORRECTION_MIN_VERSION or self._machine.is_pinned or self._machine.checkpointer.over_limit:
+        machine = self._machine
+        if not machine.capabilities.clock_correction or machine.is_pinned or machine.checkpointer.over_limit:
             return
         unix_ms = self.unix_ms
         error_ms = self._clock_error_ms(now, unix_ms)
@@ -425,7 +424,7 @@ class ClusterTime:
         if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
             mark("keep-alive overtook a long request")
             limit, grace_ms = 0, 1
-        elif grace_left_ms > 0 and self.version >= LIMITS_MIN_VERSION:
+        elif grace_left_ms > 0 and self._machine.capabilities.expiry_grace:
             grace_ms = grace_left_ms
         else:
             self._grace_from_ms = 0
@@ -478,7 +477,7 @@ class ClusterTime:
         if not self.is_entry_due:
             return
         leases = self._machine.table.leases
-        left_over = (leases.earliest_ms or 0) <= leases.time_ms and self.version >= EXPIRY_LIMIT_MIN_VERSION
+        left_over = (leases.earliest_ms or 0) <= leases.time_ms and self._machine.capabilities.expiry_limit
         try:
             self.propose_time(EXPIRY_BATCH_KEYS if left_over else 0)
         except (NotLeader, Overloaded, Transferring):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-CORRECTION_MIN_VERSION: Final = 11
 TOLERATED_ERROR_MS: Final = 1000
 """A smaller error is left alone, because each correction changes the absolute deadlines that clients read back."""
 REPORTED_SKEW_MS: Final = 5000

@@ -9,8 +9,9 @@ from typing import Any
 from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.shards.slots import Slots
-from fastkv.kv.auth import EXTENDED_MIN_VERSION, AuthChangeRefusedError, AuthDocument, apply_change
-from fastkv.kv.auth_history import HISTORY_MIN_VERSION, Stamp, has_history, record_change
+from fastkv.capabilities import EXTENDED_USERS_MIN_VERSION, Capabilities, capabilities_of
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
+from fastkv.kv.auth_history import Stamp, has_history, record_change
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
@@ -25,7 +26,7 @@ EXTENDED_UNSUPPORTED = (
     "several passwords, keys of every database, long keys or names, and more than 64 key ranges for a user need "
     "protocol version 11 on all nodes of all shards: upgrade or start them first; nothing was done"
 )
-UNSUPPORTED = {DATABASE_MIN_VERSION: DATABASES_UNSUPPORTED, EXTENDED_MIN_VERSION: EXTENDED_UNSUPPORTED}
+UNSUPPORTED = {DATABASE_MIN_VERSION: DATABASES_UNSUPPORTED, EXTENDED_USERS_MIN_VERSION: EXTENDED_UNSUPPORTED}
 DOCUMENT_SHARE = 32
 """The encoded users, roles and tokens may take this fraction of a request's memory. Decoded, they take far more."""
 
@@ -115,11 +116,16 @@ class AuthChanges:
             self._guard.proposed(index)
             self._waiting.append(_PendingChange(index, term, document, now + self._timeout_ticks, deliver))
 
+    @property
+    def _in_log(self) -> Capabilities:
+        """Those of the version in the log. A change follows that entry, so it cannot be committed without it."""
+        return capabilities_of(self._raft.membership.version)
+
     def _find_unsupported(self, before: AuthDocument, after: AuthDocument, request: Mapping[str, Any]) -> str:
         """Return why a node could not load a document, if so. The node that has received it knows the other shards."""
-        if request.get("has_older_shards") and before.min_version < EXTENDED_MIN_VERSION <= after.min_version:
+        if request.get("has_older_shards") and after.needs_extended_users and not before.needs_extended_users:
             return EXTENDED_UNSUPPORTED
-        if self._raft.membership.version >= EXTENDED_MIN_VERSION:
+        if self._in_log.extended_users:
             return ""
         needed = after.min_version
         return UNSUPPORTED.get(needed, AUTH_UNSUPPORTED) if needed > self._raft.membership.version else ""
@@ -131,7 +137,7 @@ class AuthChanges:
             return True
         if slots.is_standby or not record.own.slots:
             return False
-        is_merged = self._raft.membership.version >= HISTORY_MIN_VERSION and self._has_history(slots)
+        is_merged = self._in_log.user_history and self._has_history(slots)
         return is_merged or record.first == record.own.name
 
     def _has_history(self, slots: Slots) -> bool:
@@ -139,7 +145,7 @@ class AuthChanges:
 
     def _keeps_history(self, slots: Slots) -> bool:
         """Return whether to record a change. A restored shard begins no history, which would make old users newer."""
-        may_begin = self._raft.membership.version >= HISTORY_MIN_VERSION and not slots.is_restored
+        may_begin = self._in_log.user_history and not slots.is_restored
         return may_begin or self._has_history(slots)
 
     def _stamp(self, request: Mapping[str, Any]) -> Stamp:

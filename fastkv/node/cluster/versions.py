@@ -21,15 +21,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
-from fastkv._core.codes import LIMITS_MIN_VERSION
+from fastkv.capabilities import capabilities_of
 from fastkv.errors import NewerVersion
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
 from fastkv.version import __version__
-
-MEMBER_LIMITS_MIN_VERSION = 11
-"""An older member would drop `Member.limits`."""
 
 
 class KnownMembers(Protocol):
@@ -134,7 +131,7 @@ class VersionTracker:
         version, limits = self._agree(recent, missing)
         recorded = {member.node_id: member.limits for member in current.members if member.limits}
         higher = recorded
-        if current.version >= MEMBER_LIMITS_MIN_VERSION and not self._is_splitting():
+        if capabilities_of(current.version).member_limits and not self._is_splitting():
             known = self._limits_by_member(recent, missing)
             higher = {node_id: own for node_id, own in known.items() if own != limits and current.get(node_id)}
         try:
@@ -154,8 +151,10 @@ class VersionTracker:
             return current.version, current.limits
         supported = min([self.newest, *(status.protocol for status in statuses.values())])
         version = current.version if missing else max(current.version, supported)
+        if not capabilities_of(version).agreed_limits:
+            return version, ()
         known = self._limits_by_member(statuses, missing).values()
-        return version, tuple(map(min, zip(*known, strict=True))) if version >= LIMITS_MIN_VERSION else ()
+        return version, tuple(map(min, zip(*known, strict=True)))
 
     def _limits_by_member(
         self, statuses: Mapping[str, PeerStatus], missing: Mapping[str, tuple[int, ...]]

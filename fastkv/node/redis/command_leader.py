@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.command_ingress import CommandIngress
@@ -149,7 +149,7 @@ class CommandLeader:
     def ms_until_field_expiry(self) -> float:
         """Return the time until this node must delete expired fields of a hash, or infinity."""
         deadline_ms: int = self._executor.field_deadline_ms if self._term else 0
-        if not deadline_ms or self._writes.version < EFFECTS_MIN_VERSION:
+        if not deadline_ms or not self._machine.capabilities.redis_effects:
             return math.inf
         return deadline_ms - self._time.now_ms
 
@@ -169,7 +169,7 @@ class CommandLeader:
 
     @property
     def _has_garbage(self) -> bool:
-        return self._table.has_garbage and self._writes.version >= EFFECTS_MIN_VERSION
+        return self._table.has_garbage and self._machine.capabilities.redis_effects
 
     @property
     def is_draining(self) -> bool:

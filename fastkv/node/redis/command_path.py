@@ -19,7 +19,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.marks import mark
 from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.executor import Job
@@ -40,6 +40,7 @@ from fastkv.node.redis.pending_batch import (
 )
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.write_path import WritePath
+from fastkv.node.upgrade import EffectsWait
 from fastkv.raft import Raft
 from fastkv.support.invariants import require
 from fastkv.wire.commands import Execute, decode_refusal, encode_execute
@@ -98,8 +99,7 @@ class CommandPath:
         """The requests' tick, as of the latest call that has passed it."""
         self._nbytes = 0
         """The size of the unfinished batches, without the blocking commands."""
-        self._led_since = 0
-        """The tick at which this node first knew a leader at protocol version 1; otherwise 0."""
+        self._effects_wait = EffectsWait(parameters, raft)
         self._applied_term = machine.applied_term
         self.is_delaying = False
         """Whether the open batch waits for entries, so that further requests need not wake the node."""
@@ -292,15 +292,8 @@ class CommandPath:
                     self._unsent.append(pending)
 
     def _is_old_cluster(self, pending: PendingBatch) -> bool:
-        version = self.ingress.ingress.protocol_version
-        if not 0 < version < EFFECTS_MIN_VERSION:
-            return False
-        if version == 1 and self._parameters.protocol_version >= EFFECTS_MIN_VERSION:
-            # A new cluster whose first leader runs an older release is about to leave this version.
-            self._led_since = self._led_since or (self._now if self._raft.leader else 0)
-            return 0 < self._led_since <= self._now - self._parameters.leader_wait_ticks
-        has_waited = bool(self._raft.leader) and self._now >= pending.leader_deadline
-        return has_waited or not isinstance(pending, BlockedCommand)
+        cluster = self._machine.capabilities
+        return not cluster.redis_effects and self._effects_wait.is_over(cluster, pending, self._now)
 
     def _pass_to_old_cluster(self, pending: PendingBatch) -> None:
         if isinstance(pending, BlockedCommand):
@@ -318,7 +311,7 @@ class CommandPath:
         raft = self._raft
         if not raft.leader or self._is_backing_off(pending):
             return False
-        if self.ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
+        if not self._machine.capabilities.redis_effects:
             return False
         self._origin = self._leader.own_origin = self._origin or raft.rng.getrandbits(62) + 1
         self._last_id += 1

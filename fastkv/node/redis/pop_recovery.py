@@ -10,7 +10,7 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, PIPELINING_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.kept_pops import KEEP, RECOVER, RELEASE, RETURN
@@ -18,6 +18,7 @@ from fastkv._core.redis.requests import ENCODED_REPLY, decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters
+from fastkv.node.upgrade import push_for_record
 from fastkv.raft import LEADER, Raft
 
 log = logging.getLogger(__name__)
@@ -95,15 +96,15 @@ class PopRecovery:
         for start in range(0, len(released), TICKETS_PER_RELEASE):
             self._unsent.append([RELEASE, self._holder, *map(_encode, released[start : start + TICKETS_PER_RELEASE])])
         self._unsent.extend(sorted(returned, reverse=True))
-        if self._now < self._retry_at or self._ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
+        if self._now < self._retry_at or not self._machine.capabilities.redis_effects:
             return
         while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
             command = self._unsent.popleft()
             self._in_flight += 1
-            if _has_record(command) and self._ingress.ingress.protocol_version < PIPELINING_MIN_VERSION:
-                db, name, key, *popped = decode_list(command[3])        # an older leader would ignore the record
+            if _has_record(command) and not self._machine.capabilities.pop_records:
+                db, push = push_for_record(decode_list(command[3]))
                 request_id = self._sink.expect(partial(self._pushed, command))
-                batch.add(self._sink, request_id, [[name, key, *reversed(popped)]], db=db[0])
+                batch.add(self._sink, request_id, [push], db=db)
             else:
                 batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
 

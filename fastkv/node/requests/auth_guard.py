@@ -24,8 +24,7 @@ MAX_STAMP = 0xFFFF
 """A stamp must fit the 16-bit code of a frame, in which 0 means no stamp."""
 MAX_EQUIVALENT_STAMPS = 1024
 OUTDATED_STAMP = Status.PERMISSION_DENIED
-"""The leader's reply to forwarded writes whose stamp it rejects. Before the next version, that is OVERLOADED."""
-OUTDATED_STAMP_MIN_VERSION = 11
+"""The leader's reply to forwarded writes whose stamp it rejects. Without `outdated_stamp_reply`, it is OVERLOADED."""
 
 
 class AuthGuard:

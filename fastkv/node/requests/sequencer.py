@@ -15,7 +15,6 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final
 
-from fastkv._core.codes import LIMITS_MIN_VERSION, PIPELINING_MIN_VERSION
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.txn_codec import has_only_keep_alives
@@ -52,7 +51,7 @@ class Sequencer:
     def admits(self, batch: EntryBatch) -> bool:
         """Return whether a batch of other writes may be proposed. Keep-alives change no key of a pinned state."""
         if self._state is LogState.PINNED:
-            return self._ingress.protocol_version >= LIMITS_MIN_VERSION and has_only_keep_alives(batch)
+            return self._machine.capabilities.expiry_grace and has_only_keep_alives(batch)
         return self._state is LogState.SHARED
 
     @property
@@ -67,7 +66,7 @@ class Sequencer:
         overlay.applied(self._machine.applied_index)
         if self.is_drained:
             return True
-        if state is None or self._ingress.protocol_version < PIPELINING_MIN_VERSION or self._is_stalled():
+        if state is None or not self._machine.capabilities.pipelined_effects or self._is_stalled():
             return False
         if state.uncommitted.nbytes > self._limit_bytes or log.last_index - overlay.last_index > MAX_MARKED_ENTRIES:
             return False

@@ -20,7 +20,7 @@ from fastkv._core.log.txn_codec import may_add_data
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.requests.auth_guard import OUTDATED_STAMP, OUTDATED_STAMP_MIN_VERSION, AuthGuard
+from fastkv.node.requests.auth_guard import OUTDATED_STAMP, AuthGuard
 from fastkv.node.requests.pending_writes import (
     ForwardedBatch,
     ForwardTable,
@@ -63,8 +63,6 @@ class WritePath:
         self._waiting: deque[WaitingBatch] = deque()
         self._waiting_bytes = 0
         self._results = WriteBuffer()
-        self.version = 0
-        """The cluster's protocol version; 0 until this node knows it."""
         self.refuses_growth = False
         """Whether the leader refuses the batches that may add data, because a disk is full."""
         self.is_paused = False
@@ -127,7 +125,7 @@ class WritePath:
         """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
         raft = self._raft
         is_leader = raft.role == LEADER and not raft.transferee
-        can_leave = waiting.version <= self.version and not self.is_behind
+        can_leave = waiting.version <= self._machine.capabilities.version and not self.is_behind
         held_bytes = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes
         if waiting.is_outdated:
             self._reject_once_applied(waiting)
@@ -136,7 +134,7 @@ class WritePath:
         elif is_leader and can_leave and self._can_propose(waiting):
             if self._guard.accepts(waiting.stamp):
                 self._propose(waiting.batch, waiting.waiters, waiting.deadline)
-            elif isinstance(waiting.waiters, RemoteReceiver) and self.version >= OUTDATED_STAMP_MIN_VERSION:
+            elif isinstance(waiting.waiters, RemoteReceiver) and self._machine.capabilities.outdated_stamp_reply:
                 self._fail(waiting.batch, waiting.waiters, OUTDATED_STAMP)
             else:
                 self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
@@ -306,7 +304,7 @@ class WritePath:
                 if paced_until < deadline if is_paced else until < min(waiting.leader_deadline, deadline):
                     self._waiting.append(waiting)
                 else:
-                    early = leader and waiting.version > self.version > 0
+                    early = leader and waiting.version > self._machine.capabilities.version > 0
                     self._fail(waiting.batch, waiting.waiters, Status.UNSUPPORTED if early else status)
             self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
 

@@ -21,7 +21,6 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
-from fastkv._core.codes import SHARDS_MIN_VERSION
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, FastKVError, Unavailable
 from fastkv.service.shards.local import LocalShard
@@ -125,7 +124,7 @@ class Changes:
 
     def _check_shardable(self, record: ShardRecord) -> None:
         table = self._local.table
-        if self._local.node.versions.cluster < SHARDS_MIN_VERSION:
+        if not self._local.node.capabilities.shards:
             raise self._refusal("has nodes that do not support shards yet; upgrade them first")
         if table.leases.count:
             raise self._refusal("has leases, which a shard cannot have; see `fastkv lease list`")

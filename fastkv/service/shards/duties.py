@@ -14,7 +14,7 @@ from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import RETIREMENT_MIN_VERSION, Shard, ShardRecord, missing_slots
+from fastkv.shard_map import Shard, ShardRecord, missing_slots
 from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)
@@ -80,7 +80,7 @@ class Duties:
 
     def _is_retired(self, own: Shard) -> bool:
         """Return whether another shard has recorded that an operator has replaced this one."""
-        if self._local.node.versions.cluster < RETIREMENT_MIN_VERSION:
+        if not self._local.node.capabilities.shard_retirement:
             return False
         records = [each.record for each in self._topology.current.values() if each.record is not None]
         return any(entry.retires(own) for record in records for entry in record.retired)

@@ -8,9 +8,10 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 
 from fastkv._core.codes import Status
+from fastkv.capabilities import capabilities_of
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, Unavailable
-from fastkv.kv.auth import EXTENDED_MIN_VERSION, AuthDocument
-from fastkv.kv.auth_history import HISTORY_MIN_VERSION, begin_history, merge
+from fastkv.kv.auth import AuthDocument
+from fastkv.kv.auth_history import begin_history, merge
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
 from fastkv.service.shards.topology import Topology
@@ -60,7 +61,7 @@ class SharedUsers:
     def has_older_shards(self) -> bool:
         """Whether a shard may be unable to load every document. One that has never responded may run any release."""
         found = [remote.description for remote in self._topology.remotes.values()]
-        return any(each is None or each.protocol_version < EXTENDED_MIN_VERSION for each in found)
+        return any(each is None or not capabilities_of(each.protocol_version).extended_users for each in found)
 
     async def run(self) -> None:
         """Merge while this node leads, until cancelled."""
@@ -111,7 +112,7 @@ class SharedUsers:
     async def _begin_history(self, record: ShardRecord) -> None:
         """On the first shard, begin the history, from which the others learn that it merges their changes."""
         local, own = self._local, self._local.table.auth.document
-        if record.first != local.name or local.node.versions.cluster < HISTORY_MIN_VERSION:
+        if record.first != local.name or not local.node.capabilities.user_history:
             return
         if own and self._begun != (record.deployment, own):
             begun = begin_history(own, record.deployment, from_backup=bool(record.restored_from))
@@ -124,7 +125,7 @@ class SharedUsers:
         while (ours := local.table.auth.document) != theirs:
             if (merged := merge(ours, theirs, record.deployment, prefer_theirs=prefer_theirs)) == ours:
                 return
-            if local.node.versions.cluster < EXTENDED_MIN_VERSION <= AuthDocument.decode(merged).min_version:
+            if not local.node.capabilities.extended_users and AuthDocument.decode(merged).needs_extended_users:
                 raise ChangeRefused(f"cluster {local.name!r} cannot load the users of the shards: upgrade its nodes")
             if not local.node.shard.leads or time.monotonic() > deadline:
                 raise Unavailable(f"cluster {local.name!r} cannot store the users and roles of the shards")

@@ -1,4 +1,4 @@
-"""Executes Redis writes in a cluster below EFFECTS_MIN_VERSION, whose leader cannot execute them.
+"""Executes Redis writes in a cluster without `redis_effects`, whose leader cannot execute them.
 
 Delete this module and `_core/redis/optimistic.pyx` once no supported cluster version is below 8.
 
@@ -17,10 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from fastkv._core.codes import (
-    COMPARE_DELETION_MIN_VERSION,
-    EFFECTS_MIN_VERSION,
     MAX_STEPS,
-    TXN_MIN_VERSION,
     CompareTarget,
     Relation,
     Status,
@@ -90,7 +87,7 @@ class OptimisticCommands:
     def _execute(self, pending: _Pending, fetches: int = 0) -> None:
         node = self._node
         (pending.batch,) = pending.batch.split()        # with the user's current permissions
-        if node.ingress.protocol_version >= EFFECTS_MIN_VERSION:
+        if node.capabilities.redis_effects:
             node.commands.submit(pending.batch)
             return
         now_ms = node.time.now_ms
@@ -139,7 +136,7 @@ class OptimisticCommands:
         if sum(len(each.key) for each in (*compares, *steps) if isinstance(each, Compare | Delete)) > MAX_TXN_KEY_BYTES:
             text = b"the keys of the transaction exceed %d MiB; split it" % (MAX_TXN_KEY_BYTES >> 20)
             done(Failure(Status.TRANSACTION_TOO_LARGE, text))
-        elif self._node.ingress.protocol_version < TXN_MIN_VERSION and len({*read, *attempt.changes}) == 1:
+        elif not self._node.capabilities.transactions and len({*read, *attempt.changes}) == 1:
             self._kv.write(UNRESTRICTED, steps[0], done, if_revision=next(iter(read.values()), None))
         else:       # the engine has checked the permissions; the caller may lack those for the comparisons
             self._kv.transact(UNRESTRICTED, Txn(compares, steps), done)
@@ -151,7 +148,7 @@ class OptimisticCommands:
             Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, revision, db=db)
             for (db, key), revision in zip(map(split_key, read), read.values(), strict=True)
         ]
-        if self._node.ingress.protocol_version >= COMPARE_DELETION_MIN_VERSION:
+        if self._node.capabilities.deletion_compares:
             compares += [
                 Compare(key, CompareTarget.DELETION_OF, Relation.LESS, after, db=db)
                 for db, key in [(watch[8], watch[9:]) for watch in watches]

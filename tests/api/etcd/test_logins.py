@@ -15,6 +15,7 @@ import redis
 from fastkv._core.redis.renew_logins import MAX_UNGROUPED_LOGINS, RENEW_LOGINS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
+from fastkv.capabilities import capabilities_of
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
 from fastkv.service.authentication import Authenticator, hash_password
@@ -120,7 +121,9 @@ def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_unti
     stored = hash_password("secret\0")
     node = Mock()
     node.guard.document = AuthDocument({"a.b": User((stored,), (ADMIN,))}).encode()
-    node.time.now_ms, node.ingress.table.logins, node.versions.cluster = 5, {}, 8
+    node.time.now_ms = 5
+    node.ingress.table.logins = {}
+    node.capabilities = capabilities_of(8)
 
     async def scenario(authenticator):
         async def caller_of(token):

@@ -11,9 +11,9 @@ import pytest
 import redis
 
 from fastkv._core.codes import MAX_KEY_BYTES, KeyType
-from fastkv.api.http import delete_range
+from fastkv.capabilities import capabilities_of
+from fastkv.service.node_service import NodeService
 from fastkv.service.results import TYPE_NAMES
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.bodies import value_of
 from tests.api.http.harness import HttpApi, MakeApi, get, receive_all, split_responses
 
@@ -59,7 +59,7 @@ def test_a_cursor_keeps_its_database(api: HttpApi) -> None:
 
 
 def test_a_paged_delete_stays_in_its_database(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delete_range, "DELETE_RANGE_MIN_VERSION", PROTOCOL_VERSION + 1)
+    monkeypatch.setattr(NodeService, "capabilities", capabilities_of(2))        # without range deletions
     for path in ("/kv/p/1?db=4", "/kv/p/2?db=4", "/kv/p/1"):
         api.request("PUT", path, "v")
     assert api.request("DELETE", "/kv?prefix=p/&db=4").json["deleted"] == 2

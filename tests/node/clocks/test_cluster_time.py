@@ -11,6 +11,7 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
+from fastkv.capabilities import capabilities_of
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
@@ -566,7 +567,8 @@ def test_no_key_expires_early_and_the_time_never_runs_backwards(seed: int) -> No
 def test_long_work_during_a_wrong_estimate_does_not_keep_leases_alive(ahead_ms: int) -> None:
     group = Group()
     first = group.peers[0]
-    first.ahead_ms, first.time.version = ahead_ms, 11
+    first.ahead_ms = ahead_ms
+    first.machine.capabilities = capabilities_of(11)
     first.time.extend_grace(500)
     group.begin()
     group.now_ms += 501

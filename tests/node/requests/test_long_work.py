@@ -10,6 +10,7 @@ from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.requests import CommandBatch
+from fastkv.capabilities import capabilities_of
 from fastkv.node.clocks import cluster_time
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
@@ -247,6 +248,7 @@ def test_a_large_batch_is_sent_once_and_waits_for_its_transfer_but_not_for_ever(
     follower = Bench(THREE)
     follower.follow()
     follower.node.ingress.protocol_version = PROTOCOL_VERSION
+    follower.machine.capabilities = capabilities_of(PROTOCOL_VERSION)
     request_id = follower.sink.expect(lambda *answer: answers.append(answer[0]))
     follower.node.commands.ingress.open_writes().add(follower.sink, request_id, [[b"set", b"k", bytes(nbytes)]])
 

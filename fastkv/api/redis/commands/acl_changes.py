@@ -18,7 +18,7 @@ from fastkv.api.redis.limits import check_held
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session
-from fastkv.kv.auth import EXTENDED_MIN_VERSION, PASSWORD_NOT_FOUND, AuthDocument
+from fastkv.kv.auth import PASSWORD_NOT_FOUND, AuthDocument
 from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE
 from fastkv.service.slices import CHUNK_ITEMS, in_chunks, pause
 
@@ -82,7 +82,7 @@ async def _change(
 ) -> tuple[list[Change], dict[str, Any]]:
     """Submit what `plan` returns for the current users. Return that and the response, or raise CommandError."""
     service = session.service
-    await session.require_version(EXTENDED_MIN_VERSION, what)
+    await session.require_capability(lambda cluster: cluster.extended_users, what)
     async with session.clients.changing_users:
         for _ in range(MAX_ATTEMPTS):
             await call_service(service.kv.confirm_permissions if service.auth_enabled else service.kv.confirm)

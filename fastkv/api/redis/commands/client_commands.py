@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
-from fastkv._core.codes import PEER_REQUEST_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.redis.requests import Unexecuted
 from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
@@ -378,7 +378,8 @@ async def _unblock_local(sessions: list[Session], arguments: Sequence[bytes]) ->
 async def pause(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT PAUSE milliseconds [WRITE|ALL]: hold the commands of Redis clients on all reachable nodes."""
     mode, duration_ms = _parse_pause(arguments)
-    await session.require_version(PEER_REQUEST_MIN_VERSION, "CLIENT PAUSE")     # older nodes would keep writing
+    # Older nodes would keep writing.
+    await session.require_capability(lambda cluster: cluster.peer_requests, "CLIENT PAUSE")
     session.clients.pause.begin(mode, duration_ms)
     async with session.timeout(Status.OUTCOME_UNKNOWN):
         peers = session.service.peers.ask_all(ClientCommand(b"", [b"pause", *arguments]))

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
+from fastkv._core.codes import MAX_KEYS_PER_ENTRY, Status
 from fastkv._core.redis.commands.databases import DIRECT_FLUSH
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import is_flush_mode
@@ -66,7 +66,7 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
                 raise
         if not is_flush_mode(command[1:]):      # an older leader has not checked it
             raise CommandError(SYNTAX_ERROR)
-        if session.service.protocol_version < DATABASE_MIN_VERSION:     # the engine has waited for a read round
+        if not session.service.capabilities.databases:     # the engine has waited for a read round
             databases = databases[:1]
         async with session.timeout(Status.OUTCOME_UNKNOWN):
             is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])

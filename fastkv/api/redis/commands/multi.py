@@ -20,7 +20,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from typing import NamedTuple
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.declared_slot import declared_slot
 from fastkv._core.redis.errors import CROSS_SLOT, DISCARDED
@@ -31,7 +31,6 @@ from fastkv.api.redis.commands import tracking
 from fastkv.api.redis.commands.cluster import is_primary, redirect_watch
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
-from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
@@ -181,7 +180,7 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
 async def _run(
     session: Session, steps: list[Step], distinct: Collection[Command], watched: WatchedKeys, *, changes_db: bool
 ) -> Reply:
-    has_script = session.service.protocol_version >= EFFECTS_MIN_VERSION and any(each.may_publish for each in distinct)
+    has_script = session.service.capabilities.redis_effects and any(each.may_publish for each in distinct)
     if has_script:
         steps = [_publish_in_engine(session, step) for step in steps]
         await session.order_script()
@@ -216,7 +215,7 @@ def _publish_in_engine(session: Session, step: Step) -> Step:
     """Move a PUBLISH to the engine, unless the session must refuse it."""
     if not step.command.publishes or step.arguments[1] in session.service.internal_channels:
         return step
-    if step.command.name == "spublish" and session.service.protocol_version < SHARD_CHANNEL_MIN_VERSION:
+    if step.command.name == "spublish" and not session.service.capabilities.shard_channels:
         return step         # an older leader does not know the command
     return step._replace(in_engine=True, on_session=False)
 

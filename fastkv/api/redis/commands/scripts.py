@@ -14,7 +14,6 @@ from fastkv._core.redis.commands.scripting import LOAD_SCRIPT
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import encode_array, is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
-from fastkv.api.redis.script_flushes import FLUSH_REQUEST_MIN_VERSION
 from fastkv.api.redis.script_sharing import CHANNEL, FLUSH_CHANNEL, MAX_FETCHES
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
@@ -45,7 +44,7 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
     if not is_flush_mode(arguments):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     await session.confirm_state()       # a node that has no link to the others could not tell them
-    if session.service.protocol_version >= FLUSH_REQUEST_MIN_VERSION:
+    if session.service.capabilities.script_flush_requests:
         async with session.timeout(Status.OUTCOME_UNKNOWN):
             await session.clients.scripts.flushes.flush()
         return OK

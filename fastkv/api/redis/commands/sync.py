@@ -24,7 +24,6 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.rdb_file import has_field_ttls, has_unportable_stream, write_rdb
 from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
-from fastkv.node.clocks.correction import CORRECTION_MIN_VERSION
 from fastkv.rdb.target import VALKEY, normalize_target, parse_target
 from fastkv.service.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
@@ -92,7 +91,7 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _encoder(session: Session) -> Encoder:
     time_ms = session.service.time_ms
-    is_corrected = session.service.protocol_version >= CORRECTION_MIN_VERSION
+    is_corrected = session.service.capabilities.clock_correction
     wall_ms = time_ms if is_corrected else time.time_ns() // 1_000_000      # this node's clock may be the wrong one
     mark = secrets.token_hex(MARK_BYTES // 2).encode()
     target = parse_target(session.info.sync_options.get(TARGET, session.service.config.server.redis_rdb_target))

@@ -38,8 +38,6 @@ from fastkv.service.slices import SMALL_STEPS, in_chunks, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
 BACKPRESSURE_POLL_S = 0.005
-SHARD_CHANNEL_MIN_VERSION = 9
-"""Older nodes would pass the message of an SPUBLISH to the subscribers of the ordinary channel with that name."""
 PREFIXES = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
 """What precedes `subscribe` and `unsubscribe` in a confirmation."""
 
@@ -83,7 +81,7 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SPUBLISH channel message: send a message to a shard channel on all nodes. Return the number of receivers."""
-    await session.require_version(SHARD_CHANNEL_MIN_VERSION, "SPUBLISH")
+    await session.require_capability(lambda cluster: cluster.shard_channels, "SPUBLISH")
     if not session.command.in_exec:
         await wait_for_subscribers(session)
     check_slot(session, arguments[:1])

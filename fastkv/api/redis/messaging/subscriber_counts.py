@@ -27,8 +27,6 @@ UPDATE_BYTES = 64 << 10
 """An update takes no further name once it has this many bytes."""
 SUBSCRIPTION_BYTES = 112
 """The memory of a count, besides its name."""
-SHORT_END_MIN_VERSION = 11
-"""From this version on, the last update of a pass is never full."""
 
 Subscription = tuple[bytes, SubscriptionKind]
 
@@ -290,7 +288,7 @@ class SubscriberCounts:
     async def _on_update(self, peer: str, request: UpdateCounts) -> PeerReply:
         if request.replace:
             self._received[peer] = PeerCounts(peer, self._channels_bytes)
-            self._received[peer].is_arriving = self._requests.has_link(peer, SHORT_END_MIN_VERSION)
+            self._received[peer].is_arriving = self._requests.capabilities_of(peer).short_last_count_update
         counts = self._received.get(peer)
         if counts is None:
             return PeerReply(Status.KEY_NOT_FOUND)

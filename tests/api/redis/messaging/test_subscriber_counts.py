@@ -13,10 +13,12 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
 from fastkv.api.redis.replies import CommandError
+from fastkv.capabilities import Capabilities, capabilities_of
 from fastkv.service import peer_requests
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.slices import SMALL_STEPS
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.peer_requests import SubscriptionKind
 
 
@@ -65,8 +67,8 @@ class Side:
             asyncio.get_running_loop().call_soon(receive, "other", code, request_id, body)
         return True
 
-    def linked_with(self, version: int) -> list[str]:
-        return ["other"]
+    def link_capabilities(self) -> dict[str, Capabilities]:
+        return {"other": capabilities_of(PROTOCOL_VERSION)}
 
     def is_responsive(self, node_id: str) -> bool:
         return True
