@@ -10,8 +10,11 @@ import re
 from binascii import crc_hqx
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
+from enum import StrEnum
 from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
+
+from fastkv.support.invariant_violation import InvariantViolation
 
 SLOT_COUNT = 16384
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
@@ -184,6 +187,68 @@ def newest_retired(entries: Iterable[Shard]) -> tuple[Shard, ...]:
     return tuple(sorted(distinct, key=lambda each: (each.epoch, each.name, each.slots))[-2 * MAX_SHARDS :])
 
 
+class ShardStage(StrEnum):
+    """Where a cluster is in its life as a shard. It is derived and never stored; reports show the value as `state`."""
+
+    UNSHARDED = "unsharded"
+    """It is an ordinary cluster, without a record."""
+    SERVING = "serving"
+    """It serves its slots, and has no other keys."""
+    SPLITTING = "splitting"
+    """It still serves all its slots, and keeps its log for a standby."""
+    RELEASED = "released"
+    """It has given up the split's slots, and keeps their keys until the standby takes over or cancels."""
+    SWEEPING = "sweeping"
+    """It serves its slots, and deletes the keys of other shards."""
+    STANDBY = "standby"
+    """It replays the log of a split's source. Its record, with that record's stage, is the source's."""
+    CANCELLED = "cancelled"
+    """It was a standby, and has committed that it never takes over."""
+    RESTORED = "restored"
+    """It has the record from a backup, and serves nothing until `fastkv shard init` replaces that."""
+    RETIRED = "retired"
+    """An operator has replaced it. It keeps its keys, but serves none."""
+
+
+TRANSITIONS = {
+    (ShardStage.UNSHARDED, ShardStage.SERVING),     # init
+    (ShardStage.UNSHARDED, ShardStage.SWEEPING),    # init of an imported Redis shard
+    (ShardStage.SERVING, ShardStage.SPLITTING),     # begin
+    (ShardStage.SERVING, ShardStage.SWEEPING),      # init takes slots away
+    (ShardStage.SERVING, ShardStage.UNSHARDED),     # undo
+    (ShardStage.SPLITTING, ShardStage.RELEASED),    # release
+    (ShardStage.SPLITTING, ShardStage.SERVING),     # cancel
+    (ShardStage.RELEASED, ShardStage.SWEEPING),     # the standby has taken over
+    (ShardStage.RELEASED, ShardStage.SERVING),      # the standby has cancelled, or the operator forces that
+    (ShardStage.SWEEPING, ShardStage.SERVING),      # the sweep ends
+    (ShardStage.SWEEPING, ShardStage.UNSHARDED),    # undo
+    (ShardStage.STANDBY, ShardStage.SWEEPING),      # it takes over
+    (ShardStage.STANDBY, ShardStage.CANCELLED),     # cancel
+    (ShardStage.RESTORED, ShardStage.SERVING),      # init
+    (ShardStage.RESTORED, ShardStage.SWEEPING),     # init, with keys of other shards
+    (ShardStage.RESTORED, ShardStage.UNSHARDED),    # undo
+    (ShardStage.RETIRED, ShardStage.SWEEPING),      # init gives it slots back
+    # It finds its own claim among the retired ones of another shard.
+    (ShardStage.SERVING, ShardStage.RETIRED),
+    (ShardStage.SPLITTING, ShardStage.RETIRED),
+    (ShardStage.RELEASED, ShardStage.RETIRED),
+    (ShardStage.SWEEPING, ShardStage.RETIRED),
+    # It records other shards or addresses. A released record must stay as it is, because the standby compares it.
+    (ShardStage.SERVING, ShardStage.SERVING),
+    (ShardStage.SPLITTING, ShardStage.SPLITTING),
+    (ShardStage.SWEEPING, ShardStage.SWEEPING),
+    (ShardStage.CANCELLED, ShardStage.CANCELLED),
+    (ShardStage.RETIRED, ShardStage.RETIRED),
+}
+"""The stages before and after a record that a leader may propose. Apply accepts any: another release may lead."""
+
+
+def _require(condition: bool, invariant: str) -> None:
+    """Do what `support.invariants.require` does. That module would load the server's compiled code into clients."""
+    if not condition:
+        raise InvariantViolation(invariant)
+
+
 @dataclass(frozen=True)
 class Split:
     """A split in progress, in the record of its source."""
@@ -232,6 +297,40 @@ class ShardRecord:
         """The slots that it has given up, but may still take back."""
         return self.split.slots if self.split is not None and self.split.standby else 0
 
+    @property
+    def stage(self) -> ShardStage:
+        """The stage of the shard that has written the record. A standby and a restored cluster only hold a copy."""
+        if self.former is not None:
+            return ShardStage.RETIRED
+        if self.released:
+            return ShardStage.RELEASED
+        if self.split is not None:
+            return ShardStage.SPLITTING
+        if self.sweeping:
+            return ShardStage.SWEEPING
+        return ShardStage.SERVING if self.own.slots else ShardStage.CANCELLED
+
+    def check_invariants(self) -> None:
+        """Check what is true of every record. Some slots may have no known owner, and others may have newer epochs."""
+        own = self.own
+        elsewhere = 0
+        for other in self.others:
+            _require(not other.slots & (own.slots | elsewhere), "a slot has at most one owner")
+            elsewhere |= other.slots
+        _require(len({each.name for each in self.others}) == len(self.others), "another shard is listed once")
+        _require(all(each.epoch <= own.epoch for each in self.retired), "no retirement is newer than the shard's epoch")
+        if self.split is not None:
+            holder = elsewhere if self.released else own.slots
+            _require(not self.split.slots & ~holder, "a split's slots change their owner exactly at the release")
+            _require(self.split.slots != 0, "a split moves some slots")
+            _require(own.slots & ~self.split.slots != 0, "a split leaves some slots")
+        if self.sweeping:
+            _require(self.split is None, "no keys are swept during a split")
+            _require(own.slots != 0, "a shard without slots keeps its keys")
+        if self.former is not None:
+            _require(own.slots == 0, "a retired shard has no slots")
+            _require(self.former.slots != 0, "a retired shard remembers its slots")
+
     def to_json(self) -> dict[str, Any]:
         """Return the record as JSON values."""
         split = self.split and asdict(self.split) | {"slots": format_slots(self.split.slots)}
@@ -247,7 +346,8 @@ class ShardRecord:
     @classmethod
     def from_json(cls, fields: Any) -> ShardRecord:
         """Parse the result of `to_json`. Raise ValueError if it is invalid."""
-        own, split = Shard.from_json(field(fields, "own", dict)), fields.get("split")
+        own = Shard.from_json(field(fields, "own", dict))
+        split = fields.get("split")
         if split is not None:
             slots = parse_slots(field(split, "slots", str))
             split = Split(slots, field(split, "index", int), field(split, "standby", str))

@@ -18,7 +18,7 @@ LEAVES = {
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "rdb": set(),
-    "shard_map": set(),
+    "shard_map": {"support"},
     "_core": {"rdb", "shard_map"},
     "support": set(),
     "version": set(),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import product
 
 import pytest
@@ -13,6 +14,7 @@ from fastkv.shard_map import (
     ALL_SLOTS,
     Shard,
     ShardRecord,
+    ShardStage,
     Split,
     format_slots,
     parse_slots,
@@ -21,6 +23,7 @@ from fastkv.shard_map import (
     slot_of_range,
     upper_half,
 )
+from fastkv.support.invariants import InvariantViolation
 
 KEYS = [bytes(letters) for length in range(1, 6) for letters in product(b"{}a\xff", repeat=length)]
 
@@ -57,3 +60,44 @@ def test_the_newest_claim_wins():
 
 def test_a_record_can_be_printed():
     assert repr(ShardRecord("", "", Shard("a", ALL_SLOTS), split=Split(ALL_SLOTS, 1))).count("0-16383") == 2
+
+
+SERVING = ShardRecord("shop", "a", Shard("a", 0b011, 2), (Shard("b", 0b100, 5),))
+RELEASED = replace(SERVING, split=Split(0b100, 9, "disk"))
+RETIRED = replace(SERVING, own=Shard("a", 0, 2), former=SERVING.own)
+VALID = {
+    ShardStage.SERVING: SERVING,
+    ShardStage.SPLITTING: replace(SERVING, split=Split(0b010, 9)),
+    ShardStage.RELEASED: RELEASED,
+    ShardStage.SWEEPING: replace(SERVING, sweeping=True),
+    ShardStage.CANCELLED: replace(SERVING, own=Shard("d")),
+    ShardStage.RETIRED: RETIRED,
+}
+INVALID = {
+    "a slot has at most one owner": replace(SERVING, others=(Shard("b", 0b100), Shard("c", 0b100))),
+    "another shard is listed once": replace(SERVING, others=(Shard("b", 0b100), Shard("b", 0b1000))),
+    "no retirement is newer": replace(SERVING, retired=(Shard("c", 0b100, 3),)),
+    "exactly at the release": replace(RELEASED, split=Split(0b010, 9, "disk")),
+    "change their owner": replace(SERVING, split=Split(0b100, 9)),
+    "moves some slots": replace(SERVING, split=Split(0, 9)),
+    "leaves some slots": replace(SERVING, split=Split(0b011, 9)),
+    "no keys are swept during a split": replace(RELEASED, sweeping=True),
+    "without slots keeps its keys": replace(RETIRED, sweeping=True),
+    "a retired shard has no slots": replace(RETIRED, own=SERVING.own),
+    "remembers its slots": replace(RETIRED, former=RETIRED.own),
+}
+
+
+@pytest.mark.parametrize("stage", VALID)
+def test_a_record_shows_its_stage_and_does_not_store_it(stage):
+    record = VALID[stage]
+    record.check_invariants()
+    assert record.stage is stage
+    assert b"stage" not in record.encode()
+
+
+@pytest.mark.parametrize("invariant", INVALID)
+def test_an_invalid_record_is_decoded_but_fails_its_invariant(invariant):
+    record = ShardRecord.decode(INVALID[invariant].encode())
+    with pytest.raises(InvariantViolation, match=invariant):
+        record.check_invariants()

@@ -258,3 +258,5 @@ class Components:
         self.time.check_invariants()
         self.writes.check_invariants(thorough=thorough)
         self.commands.check_invariants(thorough=thorough)
+        if thorough:        # in production, a committed record would stop every node, and again after each restart
+            self.shard.check_invariants()

@@ -9,6 +9,7 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.state.shards.shard_state import copy_entries
+from fastkv._core.state.shards.slots import Slots
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
@@ -46,6 +47,8 @@ class ShardLog:
         self._writes = writes
         self._ingress = ingress
         self._ticks = ticks
+        self._checked: Slots | None = None
+        """The last applied record whose invariants have held. A record never changes."""
         self.on_change: list[Callable[[], object]] = []
         """Called when the applied record may have changed."""
         self.changed()
@@ -55,6 +58,13 @@ class ShardLog:
         self._time.is_standby = self._machine.table.shard.position > 0
         for callback in self.on_change:
             callback()
+
+    def check_invariants(self) -> None:
+        """Check the applied record, once for each version."""
+        slots = self._machine.table.slots
+        if slots is not None and slots is not self._checked:
+            slots.record.check_invariants()
+            self._checked = slots
 
     def is_splitting(self) -> bool:
         """Return whether the cluster is the source or the standby of a split."""

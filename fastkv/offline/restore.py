@@ -51,6 +51,7 @@ from fastkv.offline.shard_restore import mark_restored
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
 from fastkv.raft_log_types import Segment
+from fastkv.shard_map import ShardStage
 from fastkv.storage.archive_read import ArchivedLog, find_runs
 from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
@@ -283,7 +284,7 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
     write_origin(directory.path, _describe_origin(source, meta, revision + revision_bump))
     if (shard := mark_restored(store, cluster, index if plan.standby else 0)) is not None:
         details["shard"] = {"name": shard.own.name, "slots": shard.own.slots_text, "standby": plan.standby}
-        details["shard"]["splitting"] = shard.split is not None and not shard.released
+        details["shard"]["splitting"] = shard.stage is ShardStage.SPLITTING
     meta = replace(meta, applied_index=index + bump, revision=revision + revision_bump, membership=members.encode())
     set_meta(store, meta, encode_identity(cluster, node_id))
     keys = count_user_keys(meta, read_key_counts(store / DATA_FILE))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from fastkv._core.state.shards.shard_state import POSITION_KEY, RECORD_KEY, ShardState
 from fastkv.errors import RestoreRefused
-from fastkv.shard_map import ShardRecord
+from fastkv.shard_map import ShardRecord, ShardStage
 from fastkv.storage.lmdb.snapshot import edit_system_records
 
 
@@ -19,7 +19,8 @@ def mark_restored(store: Path, cluster: str, position: int) -> ShardRecord | Non
         state = ShardState()
         state.load([(key, found) for key in (POSITION_KEY, RECORD_KEY) if (found := records.get(key)) is not None])
         slots = state.slots
-        if position and (slots is None or not slots.record.split or slots.is_released or records.get(POSITION_KEY)):
+        is_copy = records.get(POSITION_KEY) is not None     # of a standby or a restored cluster
+        if position and (slots is None or is_copy or slots.record.stage is not ShardStage.SPLITTING):
             raise RestoreRefused("--standby needs a backup of the source from after `fastkv shard split begin`")
         if slots is None:
             return None

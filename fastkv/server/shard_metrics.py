@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from fastkv.service.shards.service import ShardService
+from fastkv.shard_map import ShardStage
 
 
 class ShardStats(NamedTuple):
@@ -23,12 +24,13 @@ def collect(shards: ShardService) -> ShardStats:
     """Return the current values."""
     if (slots := shards.local.slots) is None or slots.is_restored:
         return ShardStats()
+    stage = slots.record.stage      # a standby reports its source's
     return ShardStats(
         slots=0 if slots.is_standby else slots.record.own.slots.bit_count(),
         unreachable=sum(bool(each.problem) for each in shards.topology.remotes.values()),
-        splitting=slots.record.split is not None or slots.record.sweeping,
-        stalled=slots.is_released or bool(shards.duties.problem),
+        splitting=stage in (ShardStage.SPLITTING, ShardStage.RELEASED, ShardStage.SWEEPING),
+        stalled=stage is ShardStage.RELEASED or bool(shards.duties.problem),
         has_outdated_users=bool(shards.users.differing),
-        conflicts=len(shards.conflicts.current) + (slots.record.former is not None),
+        conflicts=len(shards.conflicts.current) + (stage is ShardStage.RETIRED),
         lost_messages=shards.topology.lost_messages,
     )

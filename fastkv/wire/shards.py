@@ -9,10 +9,13 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from fastkv.shard_map import Shard, ShardRecord, Split, field
+from fastkv.shard_map import Shard, ShardRecord, ShardStage, Split, field
 
-UNSHARDED, ACTIVE, STANDBY, RESTORED = "unsharded", "active", "standby", "restored"
-"""The roles of a cluster."""
+UNSHARDED = ShardStage.UNSHARDED.value
+STANDBY = ShardStage.STANDBY.value
+RESTORED = ShardStage.RESTORED.value
+ACTIVE = "active"
+"""The roles of a cluster. An active one has a record of its own, which shows its stage."""
 START_AGAIN = "run `fastkv shard split cancel`, delete the standby's data, and split again"
 UNUSED = "its source has cancelled the split, or has chosen another standby; stop its nodes and delete their data"
 """How the problems of a standby end if waiting does not help."""
@@ -84,14 +87,10 @@ class Description:
 
     @property
     def state(self) -> str:
-        """The role or, for an active shard, the stage of its split."""
+        """The value of the cluster's `ShardStage`, or a role that only a later release knows."""
         if self.role != ACTIVE or self.record is None:
             return self.role
-        if self.record.former is not None:
-            return "retired"
-        if self.record.split is not None:
-            return "released" if self.record.released else "splitting"
-        return "sweeping" if self.record.sweeping else "serving" if self.cluster.slots else "cancelled"
+        return self.record.stage.value
 
     def encode(self) -> bytes:
         """Return the body of the response."""

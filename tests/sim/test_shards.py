@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from dataclasses import replace
 from unittest import mock
 
@@ -13,10 +14,11 @@ from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.write_path import WritePath
 from fastkv.node.shard_log import ShardLog
-from fastkv.service.shards import changes
+from fastkv.service.shards import changes, local
 from fastkv.service.shards.duties import Duties
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
+from fastkv.shard_map import ShardRecord
 from tests.sim.oracle import Violation
 from tests.sim.shards import Deployment
 
@@ -70,6 +72,13 @@ def copy_twice(self, batch, first_index, done, copy=ShardLog.copy):
     copy(self, builder.take(), first_index, done)
 
 
+@contextmanager
+def unchecked(bug):
+    """Plant a bug that the checks of records would stop before it does harm."""
+    with bug, mock.patch.object(local, "check_change"), mock.patch.object(ShardRecord, "check_invariants"):
+        yield
+
+
 async def sweep_early(self, slots, settle=Duties._settle_release):
     if not slots.record.sweeping:
         await self._local.replace(slots, replace(slots.record, sweeping=True))
@@ -99,7 +108,7 @@ BUGS = {
         mock.patch.object(changes.Changes, "_cancel", take_back_unasked), "two owners", {"cancels": 1},
     ),
     "the sweep starts early": (
-        mock.patch.object(Duties, "_settle_release", sweep_early), "lost write|early expiry", {"cancels": 1},
+        unchecked(mock.patch.object(Duties, "_settle_release", sweep_early)), "lost write|early expiry", {"cancels": 1},
     ),
     "there is no sweep": (mock.patch.object(Sweep, "step", skip_sweep), "left over", {}),
     "a new shard uses its wall clocks": (

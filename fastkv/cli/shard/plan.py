@@ -18,6 +18,7 @@ from fastkv.shard_map import (
     SLOT_COUNT,
     Shard,
     ShardRecord,
+    ShardStage,
     format_slots,
     missing_slots,
     newest_retired,
@@ -135,9 +136,9 @@ def _check_list(found: Sequence[Description], decisions: Decisions) -> None:
         name = each.cluster.name
         if each.role == STANDBY:
             raise ChangeRefused(f"cluster {name!r} is a standby: use `fastkv shard split finish`, or omit it")
-        if each.state == "released":
+        if each.state == ShardStage.RELEASED:
             raise ChangeRefused(f"shard {name!r} has released slots: finish or cancel its split first")
-        if each.state == "cancelled":
+        if each.state == ShardStage.CANCELLED:
             raise ChangeRefused(f"cluster {name!r} was the standby of a cancelled split: omit it")
 
 
@@ -293,8 +294,10 @@ def _check_unfinished_splits(
     if decisions.is_one_backup or names_standby or any(map(is_serving, found)):
         return
     for each in found:
-        split = each.record.split if each.record is not None else None
-        if split is not None and not split.standby and split.slots & slots[each.cluster.name]:
+        if each.record is None or each.record.stage is not ShardStage.SPLITTING:
+            continue
+        split = each.record.split
+        if split is not None and split.slots & slots[each.cluster.name]:
             raise ChangeRefused(
                 f"the backup of {each.cluster.name!r} was taken while slots {format_slots(split.slots)} were being "
                 "split off. List the new shard too. If there is none, pass --destroyed with the name of the standby"

@@ -10,7 +10,7 @@ from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import is_serving
 from fastkv.cli.shard.waiting import POLL_S, NotYet, Report, Unconfirmed
 from fastkv.errors import ChangeRefused, NotDone, WrongCluster
-from fastkv.shard_map import Shard, ShardRecord, Split, format_slots
+from fastkv.shard_map import Shard, ShardRecord, ShardStage, Split, format_slots
 from fastkv.wire.shards import STANDBY, START_AGAIN, UNUSED, Description
 
 CHECK_VALID_S = 5.0
@@ -23,7 +23,7 @@ async def begin(clusters: Clusters, source: Shard, slots: str | None) -> Split:
     record = (await clusters.describe(source)).record
     if record is None or record.split is None:
         raise NotYet("another command has ended the split")
-    if record.released:
+    if record.stage is ShardStage.RELEASED:
         raise ChangeRefused(f"shard {source.name!r} has already released slots: finish or cancel that split first")
     return record.split
 
@@ -46,16 +46,18 @@ class Finish:
     async def step(self) -> Shard:
         """Return the new shard once the split has ended. Until then, release the slots if possible, and raise."""
         found = await self._clusters.describe(self._standby)
-        self._standby, name = found.cluster, found.cluster.name
+        self._standby = found.cluster
+        name = found.cluster.name
         if found.record is not None and is_serving(found):
             await self._confirm(found, found.record)
             return found.cluster
         if found.role != STANDBY or found.record is None:
             raise ChangeRefused(f"cluster {name!r} is {found.state}, not a standby: restore it with --standby")
-        self._was_standby, source = True, self._source or found.record.own
+        self._was_standby = True
+        source = self._source or found.record.own
         self._require_source(found.record.own.name)
         await self._replay_lag(source)
-        if not found.record.released:
+        if found.record.stage is not ShardStage.RELEASED:
             await self._check_nodes(found)
             if lag := await self._replay_lag(source):
                 raise NotYet(f"standby {name!r} {lag}")
@@ -156,15 +158,16 @@ class Cancel:
     async def step(self) -> Shard:
         """Return the source once its split has ended. Until then, ask it or its standby to cancel, and raise."""
         found = await self._clusters.describe(self._source)
-        record, name = found.record, found.cluster.name
+        record = found.record
+        name = found.cluster.name
         if record is None or not is_serving(found):
             raise ChangeRefused(f"cluster {name!r} is {found.state}, so it has no split; see `fastkv shard status`")
         if record.split is None:
-            if self.moving & ~record.own.slots or (record.sweeping and not self.moving):
+            if self.moving & ~record.own.slots or (record.stage is ShardStage.SWEEPING and not self.moving):
                 raise ChangeRefused(f"the split of {name!r} is complete, and shards never merge")
             return found.cluster
         self.moving = record.split.slots
-        if record.released:
+        if record.stage is ShardStage.RELEASED:
             await self._cancel_release(found, record)
         else:
             await self._clusters.change(self._source, "cancel")

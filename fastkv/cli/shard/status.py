@@ -13,21 +13,23 @@ from fastkv.cli.shard.clusters import Clusters, is_same_cluster
 from fastkv.cli.shard.plan import claim_of, is_serving
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError, PermissionDenied
-from fastkv.shard_map import Shard, format_slots, resolve
+from fastkv.shard_map import Shard, ShardStage, format_slots, resolve
 from fastkv.wire.shards import STANDBY, Description
 
-ADVICE = {
-    "unsharded": "is not sharded; `fastkv shard init` makes it a shard",
-    "splitting": "is splitting off {moving}, and still serves them. Forward: restore a standby from a new backup, and "
-    "run `fastkv shard split finish`. Back: `fastkv shard split cancel --shard {name}`",
-    "released": "has released {moving}, which wait until their standby takes them over. Forward: get a majority of "
-    "both running. Back: `fastkv shard split cancel --shard {name}`, with --force if the standby is destroyed",
-    "standby": "replays the log of {source}. Forward: `fastkv shard split finish {endpoints}`. Back: `fastkv shard "
-    "split cancel --shard {source}`",
-    "sweeping": "serves its slots, and is deleting the keys of other shards. That ends by itself",
-    "cancelled": "was the standby of a cancelled split. Stop its nodes, and delete their data",
-    "restored": "was restored. Forward: `fastkv shard init` with all shards. Back: stop its nodes",
-    "retired": "was replaced. It keeps the keys of slots {claimed}, which may have writes that no other shard has",
+ADVICE: dict[str, str] = {
+    ShardStage.UNSHARDED: "is not sharded; `fastkv shard init` makes it a shard",
+    ShardStage.SPLITTING: "is splitting off {moving}, and still serves them. Forward: restore a standby from a new "
+    "backup, and run `fastkv shard split finish`. Back: `fastkv shard split cancel --shard {name}`",
+    ShardStage.RELEASED: "has released {moving}, which wait until their standby takes them over. Forward: get a "
+    "majority of both running. Back: `fastkv shard split cancel --shard {name}`, with --force if the standby is "
+    "destroyed",
+    ShardStage.STANDBY: "replays the log of {source}. Forward: `fastkv shard split finish {endpoints}`. Back: `fastkv "
+    "shard split cancel --shard {source}`",
+    ShardStage.SWEEPING: "serves its slots, and is deleting the keys of other shards. That ends by itself",
+    ShardStage.CANCELLED: "was the standby of a cancelled split. Stop its nodes, and delete their data",
+    ShardStage.RESTORED: "was restored. Forward: `fastkv shard init` with all shards. Back: stop its nodes",
+    ShardStage.RETIRED: "was replaced. It keeps the keys of slots {claimed}, which may have writes that no other shard "
+    "has",
     "unreachable": "does not serve its slots. Start a majority of its nodes, or restore it and run `fastkv shard init`",
 }
 
@@ -66,7 +68,7 @@ async def survey(clusters: Clusters, endpoints: str) -> list[Row]:
     rows += await asyncio.gather(*(_describe(clusters, shard) for shard in rivals))
     await _explain_conflicts(clusters, rows)
     for row in rows:
-        if row.state == "retired":
+        if row.state == ShardStage.RETIRED:
             commands = _advise_preferring(clusters, row, rows)
             row.advice += f". If those are not needed, stop its nodes. To serve them, {commands}"
     return rows

@@ -13,8 +13,8 @@ import click
 from fastkv.cli.output import escape_for_terminal
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.errors import FastKVError
-from fastkv.shard_map import ALL_SLOTS, Shard
-from fastkv.wire.shards import ACTIVE, Description
+from fastkv.shard_map import ALL_SLOTS, Shard, ShardStage
+from fastkv.wire.shards import Description
 
 LATE_START_S = 60
 """A record that starts this much later than another node's is reported as incomplete."""
@@ -24,8 +24,7 @@ yes_option = click.option("--yes", is_flag=True, help="Before the first split, d
 
 def confirm_first_split(clusters: Clusters, source: Description, *, confirmed: bool) -> None:
     """Print the report, unless this is a later split or has begun. On a terminal, raise Abort if the user declines."""
-    record = source.record
-    if source.role != ACTIVE or record is None or record.split is not None or source.cluster.slots != ALL_SLOTS:
+    if source.state not in (ShardStage.SERVING, ShardStage.SWEEPING) or source.cluster.slots != ALL_SLOTS:
         return
     try:
         lines = list(_describe(asyncio.run(_fetch(clusters, source.cluster))))

@@ -23,7 +23,7 @@ from typing import Any
 
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, FastKVError, Unavailable
-from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.standby import cancelled
 from fastkv.service.shards.topology import Topology
@@ -31,8 +31,10 @@ from fastkv.service.shards.users import SharedUsers
 from fastkv.shard_map import (
     ALL_SLOTS,
     MAX_SHARDS,
+    TRANSITIONS,
     Shard,
     ShardRecord,
+    ShardStage,
     Split,
     field,
     format_slots,
@@ -57,23 +59,28 @@ class Changes:
     """Validates and commits changes. The methods raise FastKVError, or ValueError for an invalid request."""
 
     def __init__(self, local: LocalShard, topology: Topology, users: SharedUsers, connect: Connect) -> None:
-        self._local, self._topology, self._connect = local, topology, connect
+        self._local = local
+        self._topology = topology
         self._users = users
+        self._connect = connect
 
     async def execute(self, request: Request) -> None:
         """Execute any action but `progress`."""
-        local, slots, action = self._local, self._local.slots, request.get("action")
+        local = self._local
+        slots = local.slots
+        stage = stage_of(slots)
+        action = request.get("action")
         record: ShardRecord | None
         if action == "init":
             record = self._init(slots, request)
-            if slots is None or slots.is_restored or slots.record.former is not None:
+            if stage in (ShardStage.UNSHARDED, ShardStage.RESTORED, ShardStage.RETIRED):
                 await self._users.adopt(record, skipped=field(request, "new", list, []))
         elif action == "undo":
             record = None
             self._check_undo(slots)
         elif action not in ("begin", "release", "cancel"):
             raise ValueError('"action" must be init, undo, begin, progress, release or cancel')
-        elif slots is not None and slots.is_standby and action == "cancel":
+        elif slots is not None and stage is ShardStage.STANDBY and action == "cancel":
             record = cancelled(slots.record, local.name)
         elif slots is None or local.role != ACTIVE:
             raise self._refusal(f"is {local.role}, and only an active shard splits; see `fastkv shard status`")
@@ -90,7 +97,8 @@ class Changes:
         return ChangeRefused(f"cluster {self._local.name!r} {reason}")
 
     def _init(self, slots: Slots | None, request: Request) -> ShardRecord:
-        local, given = self._local, ShardRecord.from_json(request.get("record"))
+        local = self._local
+        given = ShardRecord.from_json(request.get("record"))
         record = ShardRecord(given.deployment, given.first, given.own, given.others, retired=given.retired)
         shards = [given.own, *given.others]
         if record.own.name != local.name or missing_slots(shards) or len(shards) > MAX_SHARDS:
@@ -101,14 +109,16 @@ class Changes:
             self._check_shardable(given)
             return replace(record, sweeping=given.sweeping)
         old = slots.record
-        if slots.is_standby or old.deployment != record.deployment:
+        stage = stage_of(slots)
+        if stage is ShardStage.STANDBY or old.deployment != record.deployment:
             raise self._refusal("is a standby, or belongs to other shards; see `fastkv shard status`")
         if record.own.slots & ~(old.claim.slots | old.released):
             raise self._refusal(f"has slots {old.claim.slots_text}, which only a split changes")
         has_lost = record.own.slots != old.claim.slots
-        if slots.is_restored:
-            return replace(record, sweeping=has_lost or old.sweeping or slots.is_released, restored_from=old.own.name)
-        if slots.is_released or (has_lost and old.split is not None):
+        if stage is ShardStage.RESTORED:
+            has_other_keys = has_lost or old.stage in (ShardStage.RELEASED, ShardStage.SWEEPING)
+            return replace(record, sweeping=has_other_keys, restored_from=old.own.name)
+        if stage is ShardStage.RELEASED or (has_lost and stage is ShardStage.SPLITTING):
             raise self._refusal("is in the middle of a split; finish or cancel that first")
         if has_lost and request.get("give_up") is not True:
             raise self._refusal(f"has slots {old.claim.slots_text}, which only a split changes")
@@ -119,7 +129,7 @@ class Changes:
             others=record.others,
             retired=record.retired,
             former=None,
-            sweeping=old.sweeping or has_lost or old.former is not None,
+            sweeping=has_lost or stage in (ShardStage.SWEEPING, ShardStage.RETIRED),
         )
 
     def _check_shardable(self, record: ShardRecord) -> None:
@@ -132,7 +142,10 @@ class Changes:
             raise self._refusal("has keys, so it must get all slots; initialize it alone, and then split it")
 
     def _check_undo(self, slots: Slots | None) -> None:
-        if slots is not None and not slots.is_restored and (slots.is_partial or slots.is_standby or slots.record.split):
+        stage = stage_of(slots)
+        if slots is None or stage is ShardStage.RESTORED:
+            return
+        if slots.is_partial or (stage, ShardStage.UNSHARDED) not in TRANSITIONS:
             raise self._refusal("is splitting, or lacks some slots; shards never merge, so use `fastkv export`")
 
     def _begin(self, record: ShardRecord, request: Request) -> ShardRecord:
@@ -144,7 +157,7 @@ class Changes:
         moving = upper_half(record.own.slots) if wanted is None else wanted
         if not moving or moving & ~record.own.slots or moving == record.own.slots:
             raise self._refusal(f"has slots {record.own.slots_text or 'none'}; a split must move some but not all")
-        if record.sweeping:
+        if record.stage is ShardStage.SWEEPING:
             raise self._refusal("is still deleting the keys of its last split; see `fastkv shard status`")
         if len(self._topology.others) + 1 >= MAX_SHARDS:
             raise self._refusal(f"is one of {MAX_SHARDS} shards, which is the limit; use larger machines")
@@ -161,8 +174,9 @@ class Changes:
             raise Unavailable(f"shard {self._local.name!r} cannot reach the standby: {error}") from None
         if split.standby in found.disks:
             return record
-        name, theirs = found.cluster.name, found.record
-        if split.standby:
+        name = found.cluster.name
+        theirs = found.record
+        if record.stage is ShardStage.RELEASED:
             raise self._refusal(f"has released its slots to another standby than {name!r}")
         is_ours = theirs is not None and (theirs.deployment, theirs.split) == (record.deployment, split)
         if found.role != STANDBY or not is_ours or not found.disks:
@@ -175,7 +189,7 @@ class Changes:
         return replace(record, own=own, others=tuple(others), split=replace(split, standby=standby.disk))
 
     def _cancel(self, record: ShardRecord, request: Request) -> ShardRecord:
-        if not record.released:
+        if record.stage is not ShardStage.RELEASED:
             return replace(record, split=None)
         if request.get("force") is not True:
             raise self._refusal("has released its slots, so its standby must cancel the split")

@@ -9,12 +9,12 @@ from dataclasses import replace
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import FastKVError
 from fastkv.service.shards.changes import roll_back_release
-from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard, ShardRecord, missing_slots
+from fastkv.shard_map import Shard, ShardRecord, ShardStage, missing_slots
 from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)
@@ -31,7 +31,10 @@ class Duties:
     """The loop of one node, which acts while it leads."""
 
     def __init__(self, local: LocalShard, topology: Topology, standby: Standby, sweep: Sweep) -> None:
-        self._local, self._topology, self._standby, self._sweep = local, topology, standby, sweep
+        self._local = local
+        self._topology = topology
+        self._standby = standby
+        self._sweep = sweep
         self.problem = ""
         """Why the last step has failed."""
         self._members = b""
@@ -46,10 +49,14 @@ class Duties:
 
     async def _maintain_record(self) -> None:
         while True:
-            slots, has_worked, problem = self._local.slots, False, ""
-            if slots is None or not (slots.is_standby and self._local.node.shard.leads):
+            slots = self._local.slots
+            stage = stage_of(slots)
+            leads = self._local.node.shard.leads
+            has_worked = False
+            problem = ""
+            if not (leads and stage is ShardStage.STANDBY):
                 self._standby.stop()
-            if slots is not None and not slots.is_restored and self._local.node.shard.leads:
+            if leads and slots is not None and stage is not ShardStage.RESTORED:
                 try:
                     has_worked = await self._step(slots)
                 except (FastKVError, ValueError) as error:
@@ -64,13 +71,14 @@ class Duties:
     async def _step(self, slots: Slots) -> bool:
         """Do the next piece of work. Return False if there is none."""
         record = slots.record
-        if slots.is_standby:
+        stage = stage_of(slots)
+        if stage is ShardStage.STANDBY:
             await self._standby.step(slots)
         elif self._is_retired(record.own):
             await self._retire(slots)
-        elif slots.is_released:     # the standby compares this version of the record, so it must stay
+        elif stage is ShardStage.RELEASED:
             return await self._settle_release(slots)
-        elif record.sweeping:
+        elif stage is ShardStage.SWEEPING:
             await self._sweep.step(slots)
         elif (updated := self._with_news(record)) != record:
             await self._local.replace(slots, updated)

@@ -17,7 +17,8 @@ from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, error_for
 from fastkv.node import Node
-from fastkv.shard_map import Endpoints, Shard, ShardRecord
+from fastkv.shard_map import TRANSITIONS, Endpoints, Shard, ShardRecord, ShardStage
+from fastkv.support.invariants import InvariantViolation, require
 from fastkv.wire.shards import ACTIVE, RESTORED, RETRY, STANDBY, UNSHARDED
 
 T = TypeVar("T")
@@ -30,11 +31,39 @@ def result_of(begin: Callable[[Callable[[T], None]], None]) -> asyncio.Future[T]
     return future
 
 
+def stage_of(slots: Slots | None) -> ShardStage:
+    """Return the stage of the cluster that has applied a record, or has none."""
+    if slots is None:
+        return ShardStage.UNSHARDED
+    if slots.is_standby:
+        return ShardStage.STANDBY
+    if slots.is_restored:
+        return ShardStage.RESTORED
+    return slots.record.stage
+
+
+def check_change(old: Slots | None, record: ShardRecord | None) -> None:
+    """Raise InvariantViolation unless a leader may replace `old` with this record."""
+    before = stage_of(old)
+    after = ShardStage.UNSHARDED if record is None else record.stage
+    require((before, after) in TRANSITIONS, f"no step leads from {before} to {after}")
+    if record is None:
+        return
+    record.check_invariants()
+    if old is not None and before is not ShardStage.STANDBY:        # a standby's claim is its source's
+        previous = old.record.claim
+        require(record.claim.epoch >= previous.epoch, "the epoch never decreases")
+        if record.claim.slots != previous.slots:
+            require(record.claim.epoch > previous.epoch, "a change of slots raises the epoch")
+
+
 class LocalShard:
     """The applied record, and the leader's ways to change it. Failures raise FastKVError."""
 
     def __init__(self, name: str, node: Node, table: Table) -> None:
-        self.name, self.node, self.table = name, node, table
+        self.name = name
+        self.node = node
+        self.table = table
         self.list_nodes: Callable[[], dict[Endpoints, bool]] = dict
         """Returns the members, the Redis primary first, and whether each is online."""
         self.is_unsubscribing = False
@@ -48,9 +77,8 @@ class LocalShard:
     @property
     def role(self) -> str:
         """One of the roles in `wire.shards`."""
-        if (slots := self.slots) is None:
-            return UNSHARDED
-        return STANDBY if slots.is_standby else RESTORED if slots.is_restored else ACTIVE
+        stage = stage_of(self.slots)
+        return stage.value if stage in (UNSHARDED, STANDBY, RESTORED) else ACTIVE
 
     @property
     def users(self) -> str:
@@ -59,13 +87,21 @@ class LocalShard:
 
     def describe(self) -> tuple[Shard, list[str]]:
         """Return this cluster with its current nodes, and the IDs of those that are offline."""
-        nodes, slots = self.list_nodes(), self.slots
+        nodes = self.list_nodes()
+        slots = self.slots
         own = slots.record.own if slots is not None and self.role == ACTIVE else Shard(self.name)
         offline = [node.node_id for node, is_online in nodes.items() if not is_online]
         return replace(own, nodes=tuple(nodes)), offline
 
     async def replace(self, old: Slots | None, record: ShardRecord | None) -> None:
-        """Replace the record, unless it is no longer `old`."""
+        """Replace the record, unless it is no longer `old`. An invalid one is refused, and the node keeps running."""
+        try:
+            check_change(old, record)
+        except InvariantViolation as violation:
+            raise ChangeRefused(
+                f"cluster {self.name!r} keeps its shard record, because the new one is invalid (rule: {violation}); "
+                "see `fastkv shard status`"
+            ) from None
         await self._propose(partial(self.node.shard.replace, old.version if old else 0, record))
 
     async def copy(self, batch: EntryBatch, first_index: int) -> None:

@@ -25,14 +25,14 @@ from fastkv.service.shards.announcer import Announcer
 from fastkv.service.shards.changes import Changes, Request
 from fastkv.service.shards.conflicts import Conflicts
 from fastkv.service.shards.duties import Duties
-from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.node_report import NodeReporter
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Spawn, Topology
 from fastkv.service.shards.users import SharedUsers
-from fastkv.shard_map import Endpoints, field, resolve
+from fastkv.shard_map import Endpoints, ShardStage, field, resolve
 from fastkv.wire.shards import ACTIVE, START_AGAIN, Ask, Description, decode_claim, decode_messages
 
 DESCRIPTION_AGE_S = 0.25
@@ -56,8 +56,11 @@ class ShardService:
         self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, spawn: Spawn,
         connect: Connect, on_relayed: Callable[[bytes, bytes], None],
     ) -> None:  # fmt: skip
-        self._config, self._node, self._encoded = config, node, encoded
-        self._spawn, self._on_relayed = spawn, on_relayed
+        self._config = config
+        self._node = node
+        self._encoded = encoded
+        self._spawn = spawn
+        self._on_relayed = on_relayed
         self.on_missed: Callable[[int], None] = lambda age_ns: None
         """Called when another shard reports that it has lost messages for this one."""
         self.local = local = LocalShard(config.cluster.name, node, self._node.machine.table)
@@ -71,7 +74,9 @@ class ShardService:
         self._standby = Standby(local, topology, connect)
         self.duties = Duties(local, topology, self._standby, Sweep(local, commands))
         self._task: asyncio.Task[None] | None = None
-        self._description, self._description_until = b"", 0.0
+        self._description = b""
+        self._description_until = 0.0
+        """Polls get `_description` until this monotonic time."""
         self._users_version = 0
         """The version of the users in that description."""
         self.on_change = node.shard.on_change
@@ -114,7 +119,7 @@ class ShardService:
     def redis_error(self, slot: int) -> bytes:
         """Return the Redis error for a slot that this shard does not serve."""
         if (owner := self.locate(slot)) is None:
-            is_restored = self.local.slots is not None and self.local.slots.is_restored
+            is_restored = stage_of(self.local.slots) is ShardStage.RESTORED
             return b"NOTDONE " + status_message(Status.NO_SLOTS if is_restored else Status.MOVED)
         return f"MOVED {slot} {owner.redis}".replace("[", "").replace("]", "").encode()      # as Redis writes IPv6
 
@@ -131,7 +136,9 @@ class ShardService:
 
     def describe(self) -> Description:
         """Describe this cluster."""
-        local, slots, (cluster, offline) = self.local, self.local.slots, self.local.describe()
+        local = self.local
+        slots = local.slots
+        cluster, offline = local.describe()
         record = None if slots is None else slots.record
         if record is not None and local.role == ACTIVE:
             record = replace(record, others=tuple(self.topology.others))
@@ -157,22 +164,32 @@ class ShardService:
         """Return all shards in slot order, each with its state and leader as far as this node knows."""
         if self.local.slots is None:
             return []
-        own, rows = self.describe(), []
-        for shard in resolve([own.cluster, *self.topology.others]) + ([] if own.cluster.slots else [own.cluster]):
-            remote = self.topology.remotes.get(shard.name)
-            found = own if remote is None else None if remote.problem else remote.description
-            state, leader = ("unreachable", "") if found is None else (found.state, found.leader)
-            rows.append(shard.to_json() | {"state": state, "leader": leader or None})
-        return rows
+        own = self.describe()
+        shards = resolve([own.cluster, *self.topology.others])
+        if not own.cluster.slots:
+            shards.append(own.cluster)
+        return [shard.to_json() | self._state_of(shard.name, own) for shard in shards]
+
+    def _state_of(self, name: str, own: Description) -> dict[str, str | None]:
+        """Return the state and the leader of a shard, which is this one unless it is polled."""
+        remote = self.topology.remotes.get(name)
+        if remote is None:
+            found = own
+        elif remote.problem or remote.description is None:
+            return {"state": "unreachable", "leader": None}
+        else:
+            found = remote.description
+        return {"state": found.state, "leader": found.leader or None}
 
     def problems(self) -> list[str]:
         """Describe what an operator should look at. Some of the texts are empty."""
-        if self.local.slots is not None and self.local.slots.is_restored:
+        stage = stage_of(self.local.slots)
+        if stage is ShardStage.RESTORED:
             return [status_message(Status.NO_SLOTS).decode()]
-        remotes, stalled = self.topology.remotes.items(), self.duties.problem
-        is_retired = self.local.slots is not None and self.local.slots.record.former is not None
+        remotes = self.topology.remotes.items()
+        stalled = self.duties.problem
         return [
-            RETIRED if is_retired else "",
+            RETIRED if stage is ShardStage.RETIRED else "",
             *map(str, self.conflicts.current),
             *(f"shard {name} is unreachable: {each.problem}" for name, each in remotes if each.problem),
             *(f"shard {name} admits anonymous clients: set auth.enabled on it" for name in self.users.unprotected),
@@ -231,17 +248,18 @@ class ShardService:
 
     def handle_request(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
         """Answer a SHARD request."""
+        ask = body[0] if body else 0
 
         def confirmed(status: int, flags: int = 0, revision: int = 0, text: bytes = b"") -> None:
             try:
-                answer = (status, text) if status else self._answer(caller, Ask(body[0] if body else 0), body[1:])
+                answer = (status, text) if status else self._answer(caller, Ask(ask), body[1:])
             except ValueError as error:
                 answer = Status.INVALID_REQUEST, f"invalid SHARD request: {error}".encode()
             deliver(*answer)
 
-        if body and body[0] == Ask.NODE:
+        if ask == Ask.NODE:
             self._spawn(self._report_node(caller, body[1:], deliver))
-        elif body and body[0] in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES):
+        elif ask in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES):
             self._encoded.confirm(confirmed)
         else:
             confirmed(Status.OK)
@@ -260,7 +278,8 @@ class ShardService:
     def _cached_description(self, *, refresh: bool) -> bytes:
         users_version = self.local.table.auth.version       # a change of users waits until all shards show it
         if refresh or time.monotonic() >= self._description_until or users_version != self._users_version:
-            self._description, self._users_version = self.describe().encode(), users_version
+            self._description = self.describe().encode()
+            self._users_version = users_version
             self._description_until = time.monotonic() + DESCRIPTION_AGE_S
         return self._description
 

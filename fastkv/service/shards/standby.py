@@ -18,7 +18,7 @@ from fastkv.errors import ChangeRefused
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import Connect, Link
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard, ShardRecord, resolve
+from fastkv.shard_map import Shard, ShardRecord, ShardStage, resolve
 from fastkv.wire.shards import START_AGAIN, UNUSED, Ask, Description, Entries
 
 log = logging.getLogger(__name__)
@@ -37,11 +37,16 @@ class Standby:
     """The replay of one node. Each method raises FastKVError or ValueError with the reason why it cannot proceed."""
 
     def __init__(self, local: LocalShard, topology: Topology, connect: Connect) -> None:
-        self._local, self._topology, self._connect = local, topology, connect
+        self._local = local
+        self._topology = topology
+        self._connect = connect
         self._link: Link | None = None
         self._matched_at: float | None = None
         """When the fetch began after which the state hashes were last equal."""
-        self._source_index = self._diverged_at = 0
+        self._source_index = 0
+        """The source's applied index at the last fetch."""
+        self._diverged_at = 0
+        """The entry at which the state hashes have differed, or 0. The replay then stops."""
         self.source_addresses: list[str] = []
         """From the operator, in case all members of the source were replaced while the standby was down."""
 
@@ -52,7 +57,9 @@ class Standby:
 
     async def step(self, slots: Slots) -> None:
         """Replay some entries, or take the slots over."""
-        shard, source = self._local.node.shard, slots.record.own
+        shard = self._local.node.shard
+        source = slots.record.own
+        is_released = slots.record.stage is ShardStage.RELEASED
         if slots.record.split is None:
             raise ChangeRefused(UNUSED)
         if self._diverged_at:
@@ -61,23 +68,28 @@ class Standby:
             raise ChangeRefused(f"{problem}; give its nodes the source's memory and `limits`")
         link = self._link = self._link or self._connect(source.name, [])
         link.addresses = list(dict.fromkeys([*self.source_addresses, *self._topology.addresses_of(source.name)]))
-        began_at, position = time.monotonic(), self._local.table.shard.position
-        request = (0 if slots.is_released else position + 1).to_bytes(8, "little")
+        began_at = time.monotonic()
+        position = self._local.table.shard.position
+        request = (0 if is_released else position + 1).to_bytes(8, "little")
         entries = Entries.decode(await link.request(Ask.ENTRIES, request, FETCH_TIMEOUT_S))
-        if slots.is_released:
+        if is_released:
             await self._take_over(slots, Description.decode(await link.request(Ask.CURRENT_DESCRIPTION)), entries)
             return
         self._source_index = entries.applied_index
         if entries.entry_count:
             await self._local.copy(EntryBatch(entries.data, entries.entry_count), position + 1)
         if self._local.table.shard.position == entries.applied_index and shard.state_hash is not None:
-            is_equal = shard.state_hash == entries.state_hash
-            self._matched_at, self._diverged_at = (began_at, 0) if is_equal else (None, entries.applied_index)
+            if shard.state_hash == entries.state_hash:
+                self._matched_at = began_at
+            else:
+                self._matched_at = None
+                self._diverged_at = entries.applied_index
         if self._local.slots is slots:
             await asyncio.sleep(began_at + MIN_STEP_S - time.monotonic())
 
     async def _take_over(self, slots: Slots, source: Description, entries: Entries) -> None:
-        record, local = slots.record, self._local
+        record = slots.record
+        local = self._local
         assert record.split is not None
         if not self._is_chosen(record.split.standby) or source.record is None or source.record.split != record.split:
             raise ChangeRefused(UNUSED)
@@ -109,4 +121,5 @@ class Standby:
         """Disconnect from the source."""
         if self._link is not None:
             self._link.close()
-        self._link = self._matched_at = None
+        self._link = None
+        self._matched_at = None
