@@ -23,6 +23,7 @@ from fastkv._core.state.capacity.quotas import CLUSTER
 from fastkv.node import NodeStatus
 from fastkv.node.cluster.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
+from fastkv.server.operation_kinds import FAULTS, READ_OPS, WRITE_OPS
 from fastkv.server.peer_link import PeerTraffic
 from fastkv.server.process_metrics import ProcessMetrics
 from fastkv.server.shard_metrics import ShardStats
@@ -264,6 +265,7 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     for (op, code), count in sorted(totals.items()):
         counted.add_metric((op, code), count)
     yield counted
+    yield from _reads_and_writes(totals)
     text = "Requests rejected or delayed by a per-user or per-address limit."
     limited = CounterMetricFamily(f"{PREFIX}_requests_limited", text, labels=("by",))
     for by in ("user", "address"):
@@ -275,6 +277,23 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     for op, duration in sorted(durations.items()):
         latency.add_metric((op,), duration.buckets(), duration.total)
     yield latency
+
+
+def _reads_and_writes(totals: Mapping[tuple[str, str], int]) -> Iterator[Metric]:
+    """Yield what lets a query select reads or writes without a list of operations, which a release may extend."""
+    reads = sum(count for (op, _), count in totals.items() if op in READ_OPS)
+    writes = sum(count for (op, _), count in totals.items() if op in WRITE_OPS)
+    failed = sum(count for (op, code), count in totals.items() if op in WRITE_OPS and code in FAULTS)
+    yield _counter("reads", "Requests completed that read data.", reads)
+    yield _counter("writes", "Requests completed that may change data.", writes)
+    yield _counter("writes_failed", "Writes that failed with a server-side error.", failed)
+    text = "The operations that read or write data; always 1."
+    kinds = GaugeMetricFamily(f"{PREFIX}_operation_info", text, labels=("op", "kind"))
+    counted = {op for op, _ in totals}
+    for kind, ops in ("read", READ_OPS), ("write", WRITE_OPS):
+        for op in sorted(ops & counted):
+            kinds.add_metric((op, kind), 1)
+    yield kinds
 
 
 def _shards(stats: ShardStats) -> Iterator[Metric]:

@@ -13,25 +13,14 @@ from collections.abc import Callable, Iterable, Mapping
 from itertools import zip_longest
 from typing import Any
 
-from fastkv._core.operations import OPERATIONS
-from fastkv.api.etcd import metrics as etcd_metrics
-from fastkv.api.redis import server as redis_server
 from fastkv.node import NodeStatus
 from fastkv.node.cluster.members import member_role
 from fastkv.raft import LEADER
 from fastkv.server.metrics import NodeStats
+from fastkv.server.operation_kinds import FAULTS, READ_OPS, WRITE_OPS
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
 from fastkv.service.status_reports import ROLE_NAMES
 from fastkv.storage.interfaces import DiskUsage
-
-READ_OPS = frozenset({"get", "scan", *redis_server.READ_OPS, *etcd_metrics.READ_OPS})
-WRITE_OPS = frozenset(
-    {"delete_prefix", *(operation.name for operation in OPERATIONS), *redis_server.WRITE_OPS, *etcd_metrics.WRITE_OPS}
-)
-FAULTS = etcd_metrics.FAULTS | frozenset(
-    {"NO_LEADER", "OVERLOADED", "NO_SPACE", "TIMEOUT", "OUTCOME_UNKNOWN", "CORRUPT_STATE", "INTERNAL_ERROR"}
-)
-"""The codes of errors caused by the cluster and not by the client."""
 
 LEADERSHIPS = 100
 """The number of recent leader changes that are kept."""

@@ -76,9 +76,8 @@ def stalls(short: str, total: str) -> dict[str, str]:
     return {on(f"{name}_bucket", "n1", le="0.25"): short, on(f"{name}_count", "n1"): total}
 
 
-def writes(ok: str, failed: str, code: str = "NO_SPACE", op: str = "put") -> dict[str, str]:
-    name = "fastkv_requests_total"
-    return {on(name, "n1", op=op, code="OK"): ok, on(name, "n1", op=op, code=code): failed}
+def writes(total: str, failed: str, node: str = "n1") -> dict[str, str]:
+    return {on("fastkv_writes_total", node): total, on("fastkv_writes_failed_total", node): failed}
 
 
 HEAD = "{instance=n1}"
@@ -241,16 +240,10 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Quiet("5m", {**quota("100+0x30", evictable="50+0x30", db="1"), on("fastkv_quotas_reached", "n1"): "0+0x9"}),
     ],
     "FastkvWritesFail": [
-        Fires("20m", writes("0+95x30", "0+5x30"), {"{}": "5% of the writes to fastkv fail"}),
-        Fires("20m", writes("0+0x30", "0+5x30", "NO_LEADER", "delete"), {"{}": "100% of the writes to fastkv fail"}),
-        *(
-            Fires("20m", writes("0+0x30", "0+5x30", code, op), {"{}": "100% of the writes to fastkv fail"})
-            for code, op in (("OVERLOADED", "redis_lpush"), ("INTERNAL_ERROR", "put"), ("TIMEOUT", "txn"))
-        ),
-        Quiet("20m", writes("0+0x30", "0+5x30", "NO_LEADER", "redis_lrange")),
-        Quiet("20m", writes("0+995x30", "0+5x30")),
-        Quiet("20m", writes("0+50x30", "0+50x30", "PRECONDITION_FAILED")),     # a client error
-        Quiet("20m", writes("0+50x30", "0+50x30", "QUOTA_EXCEEDED")),
+        Fires("20m", writes("0+100x30", "0+5x30"), {"{}": "5% of the writes to fastkv fail"}),
+        Fires("20m", writes("0+5x30", "0+5x30"), {"{}": "100% of the writes to fastkv fail"}),
+        Quiet("20m", writes("0+1000x30", "0+5x30")),
+        Quiet("20m", writes("0+5x30", "0+5x30") | writes("0+995x30", "0+0x30", "n2")),      # of the whole cluster
         Quiet("20m", writes("0+0x30", "0+0x30")),
     ],
     "FastkvStateDiffers": [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -9,10 +10,8 @@ import pytest
 import redis
 import yaml
 
-from fastkv._core.operations import OPERATIONS
-from tests.deploy import label_lists
 from tests.deploy.alert_cases import CASES, Fires, Quiet
-from tests.deploy.monitoring import EVERY_RULE, RULES
+from tests.deploy.monitoring import EVERY_RULE, EXPRESSIONS, RULES
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
 from tests.e2e.redis_collections import raw_redis
 from tests.e2e.scrape import Scrape
@@ -96,29 +95,15 @@ def test_a_wrong_expectation_is_noticed(tmp_path: Path) -> None:
         promtool("test", "rules", path)
 
 
-@pytest.mark.parametrize("file", label_lists.FILES, ids=lambda file: file.name)
-def test_the_lists_of_operations_and_codes_are_the_server_s(file: Path) -> None:
-    text = file.read_text()
-    assert label_lists.SELECTOR.search(text)
-    is_current = label_lists.derive(text) == text
-    assert is_current, "run `python -m tests.deploy.label_lists`"
-
-
-def test_the_write_alert_covers_every_operation() -> None:
-    failed, _, total = (listed for _, _, listed in label_lists.SELECTOR.findall(RULES["FastkvWritesFail"]["expr"]))
-    assert failed == total
-    assert set(failed.split("|")) >= {operation.name for operation in OPERATIONS}
-    assert {f"redis_{name}" for name in ("lpush", "blpop", "xadd", "evalsha", "exec")} <= set(failed.split("|"))
+def test_no_expression_lists_operations_or_codes() -> None:
+    """Users load copies of these files, and a list in a copy would miss what later releases add."""
+    expressions = [*EXPRESSIONS, *(rule["expr"] for rule in EVERY_RULE)]
+    assert [each for each in expressions if re.search(r"\b(op|code) *[=!]~", each)] == []
 
 
 @pytest.mark.e2e
 @pytest.mark.long
-def test_the_write_alert_selects_a_push_that_fails_on_a_real_node(tmp_path: Path) -> None:
-    ops, codes, _ = (each.split("|") for _, _, each in label_lists.SELECTOR.findall(RULES["FastkvWritesFail"]["expr"]))
-
-    def selected(scrape: Scrape) -> set[str]:
-        return {op for op in ops for code in codes if scrape.of("requests_total", op=op, code=code)}
-
+def test_the_write_alert_counts_a_push_that_fails_on_a_real_node(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3) as cluster:
         node, followers = cluster.leader(), cluster.followers()
         with raw_redis(node) as call:
@@ -127,4 +112,7 @@ def test_the_write_alert_selects_a_push_that_fails_on_a_real_node(tmp_path: Path
                 follower.kill()
             with pytest.raises(redis.RedisError):
                 call("LPUSH", "jobs", "b")
-        assert eventually(lambda: selected(Scrape(node)), within_s=60, what="a failed write") == {"redis_lpush"}
+        eventually(lambda: Scrape(node)["writes_failed_total"], within_s=60, what="a failed write")
+        scrape = Scrape(node)
+        assert scrape["writes_total"] > scrape["writes_failed_total"]
+        assert scrape.of("operation_info", op="redis_lpush", kind="write") == 1

@@ -13,6 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.request_metrics import RequestStats
+from fastkv._core.operations import OPERATIONS
 from fastkv.api.http.routes import KEY, MEMBER, ROUTES
 from fastkv.raft import FOLLOWER
 from fastkv.server.metrics import NodeMetrics, NodeStats
@@ -144,6 +145,31 @@ def test_requests_of_all_protocols_are_added_up() -> None:
     # A scrape changes nothing.
     assert sum(http.durations["get"].counts) == 2
     assert http.totals["get", "OK"] == 1
+
+
+@pytest.mark.parametrize(
+    ("op", "code", "kind", "has_failed"),
+    [
+        *((operation.name, "OK", "write", False) for operation in OPERATIONS),
+        *((f"redis_{name}", "OVERLOADED", "write", True) for name in ("lpush", "blpop", "xadd", "evalsha", "exec")),
+        ("put", "NO_SPACE", "write", True),
+        ("etcd_put", "UNAVAILABLE", "write", True),
+        ("put", "PRECONDITION_FAILED", "write", False),
+        ("put", "QUOTA_EXCEEDED", "write", False),
+        ("get", "OK", "read", False),
+        ("redis_lrange", "NO_LEADER", "read", False),
+        ("admin", "NO_LEADER", None, False),
+    ],
+)
+def test_reads_and_writes_are_told_apart(op: str, code: str, kind: str | None, has_failed: bool) -> None:
+    requests = RequestMetrics()
+    requests.observe(op, code, 0.001)
+    text = NodeMetrics(figures, [requests]).render()
+    assert value(text, "reads_total") == (kind == "read")
+    assert value(text, "writes_total") == (kind == "write")
+    assert value(text, "writes_failed_total") == has_failed
+    kinds = re.findall(rf'fastkv_operation_info{{kind="(\w+)",op="{op}"}} 1', text.decode())
+    assert kinds == ([kind] if kind else [])
 
 
 def test_binary_protocol_counters_are_read_by_name() -> None:

@@ -10,7 +10,8 @@ import pytest
 from fastkv.node import NodeStatus, PeerStatus
 from fastkv.raft import FOLLOWER, LEADER
 from fastkv.server.metrics import NodeStats
-from fastkv.server.overview import FAULTS, LEADERSHIPS, Overview
+from fastkv.server.operation_kinds import FAULTS
+from fastkv.server.overview import LEADERSHIPS, Overview
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, RequestMetrics
 from fastkv.storage.interfaces import DiskUsage
 from tests.server.node_status import status
