@@ -1,7 +1,8 @@
 """Turns the commands of the replication stream into writes for fastkv.
 
 Redis replicates only commands that succeeded, and rewrites most of those that depend on time or chance. So conditions
-can be dropped, and a command that is not named here is passed on: fastkv either executes it, or stops the follower.
+can be dropped, and a command without a rule here is passed on: fastkv either executes it, or stops the follower.
+Every write command of fastkv is in one of IGNORED, REWRITES, SPECIAL, VERBATIM and NEVER_REPLICATED.
 """
 
 from __future__ import annotations
@@ -305,3 +306,29 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     b"XACKDEL": _delete_entries,
     b"XCLAIM": _xclaim,
 }
+"""The commands that fastkv must execute in another form."""
+SPECIAL = {b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"MOVE", b"COPY", b"FUNCTION", b"EVAL", b"EVALSHA"}
+"""The writes for which `Translator` has a branch, because they are not confined to the selected database's keys."""
+VERBATIM = set(b"""
+    APPEND DECR DECRBY GETSET INCR INCRBY MSET SETNX SETRANGE BITFIELD BITOP SETBIT PFADD PFMERGE
+    DEL UNLINK PERSIST RENAME RENAMENX SORT HDEL HINCRBY HMSET HSET HSETNX
+    LINSERT LMOVE LPOP LPUSH LPUSHX LREM LSET LTRIM RPOP RPOPLPUSH RPUSH RPUSHX
+    SADD SDIFFSTORE SINTERSTORE SMOVE SREM SUNIONSTORE GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE
+    ZADD ZDIFFSTORE ZINCRBY ZINTERSTORE ZPOPMAX ZPOPMIN ZRANGESTORE ZREM ZREMRANGEBYLEX ZREMRANGEBYRANK
+    ZREMRANGEBYSCORE ZUNIONSTORE XACK XDEL XGROUP XSETID
+""".split())  # fmt: skip
+"""The writes that are safe to pass on: they set no deadline, never block, and depend on neither time nor chance."""
+NEVER_REPLICATED = {
+    **dict.fromkeys((b"BLPOP", b"BRPOP", b"BLMPOP", b"LMPOP"), "LPOP or RPOP of the list that it chose"),
+    **dict.fromkeys((b"BZPOPMIN", b"BZPOPMAX", b"BZMPOP", b"ZMPOP"), "ZPOPMIN or ZPOPMAX of the set that it chose"),
+    **dict.fromkeys((b"BLMOVE", b"BRPOPLPUSH"), "LMOVE or RPOPLPUSH, which do not block"),
+    **dict.fromkeys((b"XREADGROUP", b"XAUTOCLAIM"), "XCLAIM and XGROUP, with the time of each delivery"),
+    b"SPOP": "SREM of the members that it chose, or the deletion of the set",
+    b"INCRBYFLOAT": "SET of the result, because rounding differs between machines",
+    b"HINCRBYFLOAT": "HSET or HSETEX of the result, because rounding differs between machines",
+    b"GETDEL": "the deletion of the key",
+    b"GETEX": "PEXPIREAT, PERSIST or the deletion of the key",
+    b"GEOADD": "ZADD with the geohashes",
+    b"FCALL": "the writes of the function",
+}
+"""The writes that never appear in the stream, each with what Redis replicates instead."""
