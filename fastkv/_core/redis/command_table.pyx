@@ -9,6 +9,8 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Command, Handler
 from fastkv._core.redis.slices cimport borrow, is_option
 
+from fastkv._core.redis.command_spec import Spec
+
 cdef enum:
     SLOTS = 1024                    # of the hash table; a power of two
 
@@ -22,6 +24,8 @@ cdef extern from *:
 
 COMMANDS = {}
 """Every `Command` by name."""
+SPECS = {}
+"""The `Spec` of every command by name."""
 
 cdef Slot slots[SLOTS]
 
@@ -55,17 +59,25 @@ cdef class CommandGroup:
     def __init__(self, str name not None):
         self.name = name
 
-    cdef int add(self, Handler handler, int arity, int traits, keys, str usage, int timeout_at=0) except -1:
+    cdef int add(self, Handler handler, int arity, int traits, spec, str usage, int timeout_at=0) except -1:
         cdef Command command = Command.__new__(Command)
         command.name = usage.split()[0].rstrip(".:").lower().encode()
         if command.name in COMMANDS:
             raise AssertionError(f"the command {command.name!r} is declared twice")
-        command.handler, command.arity, command.traits, command.keys = handler, arity, traits, keys
-        command.timeout_at, command.group, command.usage = timeout_at, self.name, usage
+        if not isinstance(spec, Spec):
+            raise AssertionError(f"the command {command.name!r} needs a Spec, with its keys and their flags")
+        command.handler = handler
+        command.arity = arity
+        command.traits = traits
+        command.keys = spec.keys
+        command.timeout_at = timeout_at
+        command.group = self.name
+        command.usage = usage
         command.metric = FIRST_METRIC + len(COMMANDS)
         if command.metric >= OPCODES:
             raise AssertionError(f"RequestStats has no row for the command {command.name!r}")
         COMMANDS[command.name] = command
+        SPECS[command.name] = spec
         cdef Key name = borrow(command.name)
         slot_of(name.at, name.nbytes)[0] = Slot(first_word(name.at, name.nbytes), name.nbytes, <PyObject*>command)
         return 0

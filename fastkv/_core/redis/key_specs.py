@@ -1,4 +1,4 @@
-"""Where a command's keys are. Each command declares one of these."""
+"""Where a command's keys are. Each command's `Spec` has one of these."""
 
 from __future__ import annotations
 
@@ -82,5 +82,9 @@ class RadiusKeys(KeyRange):
         return found
 
 
-NO_KEYS, ONE_KEY, TWO_KEYS = KeyRange(), KeyRange(1, 1, 1), KeyRange(1, 2, 1)
-ALL_KEYS, ALL_BUT_LAST = KeyRange(1, -1, 1), KeyRange(1, -2, 1)
+NO_KEYS = KeyRange()
+ONE_KEY = KeyRange(1, 1, 1)
+TWO_KEYS = KeyRange(1, 2, 1)
+ALL_KEYS = KeyRange(1, -1, 1)
+ALL_BUT_LAST = KeyRange(1, -2, 1)
+SECOND_ARGUMENT = KeyRange(2, 2, 1)

@@ -13,9 +13,10 @@ from typing import Any
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
+from fastkv._core.redis.command_spec import CATEGORIES
 from fastkv.api.redis.acl_rules import ALL_CHANNELS, EVERY_KEY, denied_commands, right_of, split_all_keys
 from fastkv.api.redis.command_table import Command, with_engine_subcommands
-from fastkv.api.redis.commands.command_flags import CATEGORIES, categories_of
+from fastkv.api.redis.commands.command_flags import categories_of
 from fastkv.api.redis.replies import CommandError, printable
 from fastkv.kv.auth import ADMIN, ADMINISTRATOR, ALL_KEYS, CHANNELS, AuthDocument, Range, Role, User, describe_range
 

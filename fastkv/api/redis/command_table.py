@@ -12,10 +12,11 @@ from typing import NamedTuple
 
 from fastkv._core.redis import command_table, commands
 from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.command_spec import CONTAINER, HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.commands import functions, introspection, stream_groups
 from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
-from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS, KeyRange
+from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
 
@@ -29,6 +30,7 @@ class Command(NamedTuple):
 
     name: str
     arity: int
+    spec: Spec
     on_session: SessionHandler | None = None
     engine: EngineCommand | None = None
     """The engine's declaration. If the command also has `on_session`, the engine executes it only in transactions."""
@@ -71,12 +73,12 @@ class Command(NamedTuple):
     @property
     def keys(self) -> KeyRange:
         """Where its keys are."""
-        return NO_KEYS if self.engine is None or self.name.endswith("|help") else self.engine.keys
+        return NO_KEYS if self.engine is None else self.spec.keys
 
     @property
     def routing_keys(self) -> KeyRange:
         """Where the keys or shard channels are, which select its shard."""
-        return ALL_KEYS if self.name in ("ssubscribe", "sunsubscribe") else self.keys
+        return self.spec.keys
 
     def has(self, trait: int) -> bool:
         """Return whether the engine declares a trait for it."""
@@ -117,7 +119,8 @@ class Command(NamedTuple):
 
 commands.load()
 ENGINE_COMMANDS = {
-    name: Command(name.decode(), command.arity, engine=command) for name, command in command_table.COMMANDS.items()
+    name: Command(name.decode(), command.arity, command_table.SPECS[name], engine=command)
+    for name, command in command_table.COMMANDS.items()
 }
 
 
@@ -126,9 +129,9 @@ def with_session(name: str, on_session: SessionHandler) -> Command:
     return ENGINE_COMMANDS[name.encode()]._replace(on_session=on_session)
 
 
-def unsupported(name: str, arity: int, remedy: str) -> Command:
+def unsupported(name: str, arity: int, spec: Spec, remedy: str) -> Command:
     """Return a command that fails with advice. Like an unknown command, it makes its transaction fail."""
-    return Command(name, arity, remedy=remedy)
+    return Command(name, arity, spec, remedy=remedy)
 
 
 def subcommands_of(table: Mapping[bytes, Command], group: str) -> list[Command]:
@@ -140,13 +143,15 @@ def with_engine_subcommands(table: Mapping[bytes, Command]) -> dict[bytes, Comma
     """Return the table as clients see it. Dispatch has no subcommands of the engine, whose handlers find their own."""
     described = dict(table)
     for name, arity in (functions.ARITIES | introspection.ARITIES | stream_groups.ARITIES).items():
-        group = name.partition(b"|")[0]
-        described[group] = Command(group.decode(), table[group].arity, group=True)
-        described[name] = table[group]._replace(name=name.decode(), arity=arity)
+        group, _, word = name.partition(b"|")
+        parent = table[group]
+        assert isinstance(parent.spec, Subcommands), f"{parent.name} must be declared with Subcommands"
+        described[group] = Command(parent.name, parent.arity, CONTAINER, group=True)
+        described[name] = parent._replace(name=name.decode(), arity=arity, spec=parent.spec.specs[word.decode()])
     return described
 
 
-def help_command(group: str, subcommands: Sequence[Command], *notes: str) -> Command:
+def help_command(group: str, subcommands: Sequence[Command], *notes: str, categories: str | None = None) -> Command:
     """Return the HELP subcommand of a group. Its reply has the documentation of `subcommands`, and then `notes`."""
 
     async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -158,7 +163,7 @@ def help_command(group: str, subcommands: Sequence[Command], *notes: str) -> Com
                 lines.append(f"    {summary[0].upper()}{summary[1:]}.")
         return [SimpleString(line) for line in (*lines, *notes)]
 
-    return Command(f"{group}|help", 2, on_session=describe)
+    return Command(f"{group}|help", 2, Spec(flags=HELP_FLAGS, categories=categories), on_session=describe)
 
 
 def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:

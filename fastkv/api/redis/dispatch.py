@@ -67,7 +67,7 @@ COMMANDS = ENGINE_COMMANDS | {
 for _module in (multi, acl, command_info):
     COMMANDS |= {each.name.encode(): each for each in _module.build_commands(COMMANDS)}
 COMMANDS |= {
-    name + b"|help": help_command(each.name, subcommands_of(COMMANDS, each.name))
+    name + b"|help": help_command(each.name, subcommands_of(COMMANDS, each.name), categories=each.spec.categories)
     for name, each in COMMANDS.items()
     if each.group and name + b"|help" not in COMMANDS
 }

@@ -15,6 +15,7 @@ from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, KeyRange
 
@@ -306,16 +307,27 @@ cdef int bitfield_ro(Context c, Arguments arguments) except -1:
     return run_steps(c, arguments, False)
 
 
+def _key_flags_of_bitfield(arguments):
+    operations = {word.lower() for word in arguments[2:]}
+    return "RW access update" if operations & {b"set", b"incrby"} else "RO access"
+
+
 cdef CommandGroup commands = CommandGroup("bitmap")
-commands.add(getbit, 3, 0, ONE_KEY, "GETBIT key offset.")
-commands.add(setbit, 4, WRITES, ONE_KEY, "SETBIT key offset 0|1: set a bit and return its previous value.")
-commands.add(bitcount, -2, 0, ONE_KEY, "BITCOUNT key [start end [BYTE|BIT]]: count set bits.")
+commands.add(getbit, 3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "GETBIT key offset.")
 commands.add(
-    bitpos, -3, 0, ONE_KEY, "BITPOS key 0|1 [start [end [BYTE|BIT]]]: return the offset of the first such bit.")
+    setbit, 4, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom"),
+    "SETBIT key offset 0|1: set a bit and return its previous value.")
 commands.add(
-    bitop, -4, WRITES, KeyRange(2, -1, 1),
+    bitcount, -2, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "BITCOUNT key [start end [BYTE|BIT]]: count set bits.")
+commands.add(
+    bitpos, -3, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "BITPOS key 0|1 [start [end [BYTE|BIT]]]: return the offset of the first such bit.")
+commands.add(
+    bitop, -4, WRITES, Spec(KeyRange(2, -1, 1), "OW update", "RO access", flags="denyoom"),
     "BITOP AND|OR|XOR|NOT destination key …: store the result; return its length.")
 commands.add(
-    bitfield, -2, WRITES, ONE_KEY,
+    bitfield, -2, WRITES,
+    Spec(ONE_KEY, "RW access update variable_flags", flags="denyoom", key_flags_for=_key_flags_of_bitfield),
     "BITFIELD key [GET type offset|SET type offset value|INCRBY type offset increment|OVERFLOW WRAP|SAT|FAIL] ….")
-commands.add(bitfield_ro, -2, 0, ONE_KEY, "BITFIELD_RO key [GET type offset] ….")
+commands.add(bitfield_ro, -2, 0, Spec(ONE_KEY, "RO access", flags="fast"), "BITFIELD_RO key [GET type offset] ….")

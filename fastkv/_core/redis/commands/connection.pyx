@@ -10,9 +10,10 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
 from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NEVER_TOUCHES, NO_SCRIPT, WRITES, WRITE_ONLY
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.context import DENIAL
 from fastkv._core.redis.errors import Abort, ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS, ONE_KEY
+from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY
 
 
 cdef int select(Context c, Arguments arguments) except -1:
@@ -68,10 +69,18 @@ cdef int watch(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("connection")
-commands.add(select, 2, LOCAL, NO_KEYS, "SELECT index: use this database for later commands.")
-commands.add(ping, -1, LOCAL, NO_KEYS, "PING [message].")
-commands.add(echo, 2, LOCAL, NO_KEYS, "ECHO message.")
-commands.add(time, 1, 0, NO_KEYS, "TIME: return the cluster time in seconds and microseconds.")
-commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "PUBLISH channel message.")
-commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, ONE_KEY, "SPUBLISH channel message.")
-commands.add(watch, -2, NESTED | NEVER_TOUCHES | NO_SCRIPT, ALL_KEYS, "WATCH key ….")
+commands.add(select, 2, LOCAL, Spec(flags="loading stale fast"), "SELECT index: use this database for later commands.")
+commands.add(
+    ping, -1, LOCAL, Spec(flags="fast", tips="request_policy:all_shards response_policy:all_succeeded"),
+    "PING [message].")
+commands.add(echo, 2, LOCAL, Spec(flags="loading stale fast"), "ECHO message.")
+commands.add(
+    time, 1, 0, Spec(flags="loading stale fast", tips="nondeterministic_output", categories=""),
+    "TIME: return the cluster time in seconds and microseconds.")
+commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, Spec(flags="loading stale fast"), "PUBLISH channel message.")
+commands.add(
+    publish, 3, NESTED | WRITES | WRITE_ONLY, Spec(ONE_KEY, "not_key", flags="loading stale fast"),
+    "SPUBLISH channel message.")
+commands.add(
+    watch, -2, NESTED | NEVER_TOUCHES | NO_SCRIPT, Spec(ALL_KEYS, "RO", flags="noscript loading stale fast allow_busy"),
+    "WATCH key ….")

@@ -28,10 +28,10 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.shards.slots cimport UNCHECKED, hash_slot
 
 from fastkv._core.log.command import prefix_end
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.glob import literal_prefix
-from fastkv._core.redis.key_specs import NO_KEYS
 from fastkv._core.redis.scan_cursors import cursor_for
 from fastkv._core.state.store.store_lookup import TooLong
 
@@ -318,9 +318,25 @@ def flush_directly(Context c not None, list arguments not None):
 
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(keys, 2, SCANS, NO_KEYS, "KEYS pattern: return all matching keys.")
-commands.add(scan, -2, SCANS, NO_KEYS, "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].")
-commands.add(randomkey, 1, SCANS, NO_KEYS, "RANDOMKEY: return a random key.")
-commands.add(dbsize, 1, SCANS, NO_KEYS, "DBSIZE: count the keys of the selected database.")
-commands.add(flushdb, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHDB [ASYNC|SYNC].")
-commands.add(flushall, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHALL [ASYNC|SYNC].")
+commands.add(
+    keys, 2, SCANS,
+    Spec(flags="", tips="nondeterministic_output_order request_policy:all_shards", categories="keyspace dangerous"),
+    "KEYS pattern: return all matching keys.")
+commands.add(
+    scan, -2, SCANS, Spec(flags="", tips="nondeterministic_output request_policy:special response_policy:special"),
+    "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].")
+commands.add(
+    randomkey, 1, SCANS,
+    Spec(flags="", tips="nondeterministic_output request_policy:all_shards response_policy:special"),
+    "RANDOMKEY: return a random key.")
+commands.add(
+    dbsize, 1, SCANS, Spec(flags="fast", tips="request_policy:all_shards response_policy:agg_sum"),
+    "DBSIZE: count the keys of the selected database.")
+commands.add(
+    flushdb, -1, NESTED | WRITES | WRITE_ONLY,
+    Spec(flags="", tips="request_policy:all_shards response_policy:all_succeeded", categories="keyspace dangerous"),
+    "FLUSHDB [ASYNC|SYNC].")
+commands.add(
+    flushall, -1, NESTED | WRITES | WRITE_ONLY,
+    Spec(flags="", tips="request_policy:all_shards response_policy:all_succeeded", categories="keyspace dangerous"),
+    "FLUSHALL [ASYNC|SYNC].")

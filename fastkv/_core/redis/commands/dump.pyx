@@ -25,6 +25,7 @@ from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_RESTORE
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 from fastkv._core.redis.payload import PayloadCursor
@@ -245,10 +246,13 @@ cdef int restore(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(dump, 2, 0, ONE_KEY, "DUMP key: return the value in Redis' format, for RESTORE.")
 commands.add(
-    restore, -4, WRITES | WRITE_ONLY, ONE_KEY,
+    dump, 2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "DUMP key: return the value in Redis' format, for RESTORE.")
+commands.add(
+    restore, -4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "OW update", flags="denyoom", categories="keyspace dangerous"),
     "RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]: store the result of DUMP.")
 commands.add(
-    restore, -4, WRITES | WRITE_ONLY, ONE_KEY,
+    restore, -4, WRITES | WRITE_ONLY,
+    Spec(ONE_KEY, "OW update", flags="denyoom asking", categories="keyspace dangerous"),
     "RESTORE-ASKING key ttl payload …: the same as RESTORE. MIGRATE sends it from a Redis Cluster.")

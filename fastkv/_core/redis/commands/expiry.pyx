@@ -15,6 +15,7 @@ from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 
@@ -174,15 +175,30 @@ cdef int pexpiretime(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(expire, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIRE key seconds [NX|XX|GT|LT].")
-commands.add(pexpire, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIRE key milliseconds [NX|XX|GT|LT].")
-commands.add(expireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIREAT key unix-seconds [NX|XX|GT|LT].")
-commands.add(pexpireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIREAT key unix-milliseconds [NX|XX|GT|LT].")
-commands.add(persist, 2, WRITES | WRITE_ONLY, ONE_KEY, "PERSIST key: remove the expiry. Return 1 if the key had one.")
-commands.add(ttl, 2, NEVER_TOUCHES, ONE_KEY, "TTL key: return the seconds until the key expires.")
-commands.add(pttl, 2, NEVER_TOUCHES, ONE_KEY, "PTTL key: return the milliseconds until the key expires.")
 commands.add(
-    expiretime, 2, NEVER_TOUCHES, ONE_KEY, "EXPIRETIME key: return the deadline in seconds since the Unix epoch.")
+    expire, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"),
+    "EXPIRE key seconds [NX|XX|GT|LT].")
 commands.add(
-    pexpiretime, 2, NEVER_TOUCHES, ONE_KEY,
+    pexpire, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"),
+    "PEXPIRE key milliseconds [NX|XX|GT|LT].")
+commands.add(
+    expireat, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"),
+    "EXPIREAT key unix-seconds [NX|XX|GT|LT].")
+commands.add(
+    pexpireat, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"),
+    "PEXPIREAT key unix-milliseconds [NX|XX|GT|LT].")
+commands.add(
+    persist, 2, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"),
+    "PERSIST key: remove the expiry. Return 1 if the key had one.")
+commands.add(
+    ttl, 2, NEVER_TOUCHES, Spec(ONE_KEY, "RO access", flags="fast", tips="nondeterministic_output"),
+    "TTL key: return the seconds until the key expires.")
+commands.add(
+    pttl, 2, NEVER_TOUCHES, Spec(ONE_KEY, "RO access", flags="fast", tips="nondeterministic_output"),
+    "PTTL key: return the milliseconds until the key expires.")
+commands.add(
+    expiretime, 2, NEVER_TOUCHES, Spec(ONE_KEY, "RO access", flags="fast"),
+    "EXPIRETIME key: return the deadline in seconds since the Unix epoch.")
+commands.add(
+    pexpiretime, 2, NEVER_TOUCHES, Spec(ONE_KEY, "RO access", flags="fast"),
     "PEXPIRETIME key: return the deadline in milliseconds since the Unix epoch.")

@@ -24,8 +24,9 @@ import hashlib
 import json
 import re
 
+from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import Abort, ReplyError
-from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys
+from fastkv._core.redis.key_specs import CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS, INVALID_NAME
 from fastkv._core.redis.payload import PayloadCursor
 from fastkv._core.redis.rdb_writer import RdbWriter
@@ -336,11 +337,26 @@ cdef int fcall(Context c, Arguments arguments) except -1:
 
 cdef CommandGroup commands = CommandGroup("scripting")
 commands.add(
-    manage, -2, WRITES | NO_SCRIPT, NO_KEYS,
+    manage, -2, WRITES | NO_SCRIPT,
+    Subcommands(
+        delete=Spec(flags="write noscript", tips="request_policy:all_shards response_policy:all_succeeded"),
+        dump=Spec(flags="noscript"),
+        flush=Spec(flags="write noscript", tips="request_policy:all_shards response_policy:all_succeeded"),
+        kill=Spec(flags="noscript allow_busy", tips="request_policy:all_shards response_policy:one_succeeded"),
+        list=Spec(flags="noscript", tips="nondeterministic_output_order"),
+        load=Spec(flags="write denyoom noscript", tips="request_policy:all_shards response_policy:all_succeeded"),
+        restore=Spec(flags="write denyoom noscript", tips="request_policy:all_shards response_policy:all_succeeded"),
+        stats=Spec(
+            flags="noscript allow_busy",
+            tips="nondeterministic_output request_policy:all_shards response_policy:special"),
+        help=Spec(flags=HELP_FLAGS),
+    ),
     "FUNCTION LOAD|DELETE|FLUSH|LIST|DUMP|RESTORE|STATS|KILL|HELP …: manage the libraries of Lua functions.")
 commands.add(
-    fcall, -3, WRITES | NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    fcall, -3, WRITES | NO_SCRIPT | RUNS_SCRIPT,
+    Spec(CountedKeys(at=2), "RW access update", flags="noscript stale skip_monitor no_mandatory_keys"),
     "FCALL function count key … argument …: run a Lua function.")
 commands.add(
-    fcall, -3, NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    fcall, -3, NO_SCRIPT | RUNS_SCRIPT,
+    Spec(CountedKeys(at=2), "RO access", flags="readonly noscript stale skip_monitor no_mandatory_keys"),
     "FCALL_RO function count key … argument …: run a Lua function that has the flag no-writes.")

@@ -22,6 +22,7 @@ from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.state.changes.key_events cimport EVENT_GEORADIUSSTORE, EVENT_GEOSEARCHSTORE
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, TWO_KEYS, RadiusKeys
 
@@ -382,17 +383,25 @@ cdef str SELECTION = "[ASC|DESC] [COUNT count [ANY]]"
 cdef str OPTIONS = f"{SELECTION} [WITHCOORD] [WITHDIST] [WITHHASH]"
 
 cdef CommandGroup commands = CommandGroup("geo")
-commands.add(geoadd, -5, WRITES | WRITE_ONLY, ONE_KEY, "GEOADD key [NX|XX] [CH] longitude latitude member ….")
-commands.add(geopos, -2, 0, ONE_KEY, "GEOPOS key [member …].")
-commands.add(geohash, -2, 0, ONE_KEY, "GEOHASH key [member …].")
-commands.add(geodist, -4, 0, ONE_KEY, "GEODIST key member member [M|KM|FT|MI].")
-commands.add(geosearch, -7, 0, ONE_KEY, f"GEOSEARCH key {AREA} {OPTIONS}.")
-commands.add(geosearchstore, -8, WRITES, TWO_KEYS, f"GEOSEARCHSTORE destination key {AREA} {SELECTION} [STOREDIST].")
 commands.add(
-    georadius, -6, WRITES, RadiusKeys(1, 1, 1, options_at=6),
+    geoadd, -5, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom"),
+    "GEOADD key [NX|XX] [CH] longitude latitude member ….")
+commands.add(geopos, -2, 0, Spec(ONE_KEY, "RO access", flags=""), "GEOPOS key [member …].")
+commands.add(geohash, -2, 0, Spec(ONE_KEY, "RO access", flags=""), "GEOHASH key [member …].")
+commands.add(geodist, -4, 0, Spec(ONE_KEY, "RO access", flags=""), "GEODIST key member member [M|KM|FT|MI].")
+commands.add(geosearch, -7, 0, Spec(ONE_KEY, "RO access", flags=""), f"GEOSEARCH key {AREA} {OPTIONS}.")
+commands.add(
+    geosearchstore, -8, WRITES, Spec(TWO_KEYS, "OW update", "RO access", flags="denyoom"),
+    f"GEOSEARCHSTORE destination key {AREA} {SELECTION} [STOREDIST].")
+commands.add(
+    georadius, -6, WRITES, Spec(RadiusKeys(1, 1, 1, options_at=6), "RO access", "OW update", flags="denyoom"),
     f"GEORADIUS key longitude latitude radius unit {OPTIONS} [STORE key|STOREDIST key].")
-commands.add(georadius_ro, -6, 0, ONE_KEY, f"GEORADIUS_RO key longitude latitude radius unit {OPTIONS}.")
 commands.add(
-    georadiusbymember, -5, WRITES, RadiusKeys(1, 1, 1, options_at=5),
+    georadius_ro, -6, 0, Spec(ONE_KEY, "RO access", flags=""),
+    f"GEORADIUS_RO key longitude latitude radius unit {OPTIONS}.")
+commands.add(
+    georadiusbymember, -5, WRITES, Spec(RadiusKeys(1, 1, 1, options_at=5), "RO access", "OW update", flags="denyoom"),
     f"GEORADIUSBYMEMBER key member radius unit {OPTIONS} [STORE key|STOREDIST key].")
-commands.add(georadiusbymember_ro, -5, 0, ONE_KEY, f"GEORADIUSBYMEMBER_RO key member radius unit {OPTIONS}.")
+commands.add(
+    georadiusbymember_ro, -5, 0, Spec(ONE_KEY, "RO access", flags=""),
+    f"GEORADIUSBYMEMBER_RO key member radius unit {OPTIONS}.")

@@ -18,6 +18,7 @@ from fastkv._core.redis.pops cimport to_positive
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HEXPIRE, EVENT_HPERSIST, EVENT_HSET
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 
@@ -253,17 +254,29 @@ cdef int hsetex(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("hash")
-commands.add(hexpire, -6, WRITES | WRITE_ONLY, ONE_KEY, "HEXPIRE key seconds [NX|XX|GT|LT] FIELDS count field ….")
-commands.add(hexpire, -6, WRITES | WRITE_ONLY, ONE_KEY, "HPEXPIRE key ms [NX|XX|GT|LT] FIELDS count field ….")
-commands.add(hexpire, -6, WRITES | WRITE_ONLY, ONE_KEY, "HEXPIREAT key unix-time [NX|XX|GT|LT] FIELDS count field ….")
-commands.add(hexpire, -6, WRITES | WRITE_ONLY, ONE_KEY, "HPEXPIREAT key unix-ms [NX|XX|GT|LT] FIELDS count field ….")
-commands.add(httl, -5, 0, ONE_KEY, "HTTL key FIELDS count field ….")
-commands.add(httl, -5, 0, ONE_KEY, "HPTTL key FIELDS count field ….")
-commands.add(httl, -5, 0, ONE_KEY, "HEXPIRETIME key FIELDS count field ….")
-commands.add(httl, -5, 0, ONE_KEY, "HPEXPIRETIME key FIELDS count field ….")
-commands.add(hpersist, -5, WRITES | WRITE_ONLY, ONE_KEY, "HPERSIST key FIELDS count field ….")
-commands.add(hgetdel, -5, WRITES, ONE_KEY, "HGETDEL key FIELDS count field ….")
-commands.add(hgetex, -5, WRITES, ONE_KEY, "HGETEX key [EX|PX|EXAT|PXAT time | PERSIST] FIELDS count field ….")
 commands.add(
-    hsetex, -6, WRITES | WRITE_ONLY, ONE_KEY,
+    hexpire, -6, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "HEXPIRE key seconds [NX|XX|GT|LT] FIELDS count field ….")
+commands.add(
+    hexpire, -6, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "HPEXPIRE key ms [NX|XX|GT|LT] FIELDS count field ….")
+commands.add(
+    hexpire, -6, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "HEXPIREAT key unix-time [NX|XX|GT|LT] FIELDS count field ….")
+commands.add(
+    hexpire, -6, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "HPEXPIREAT key unix-ms [NX|XX|GT|LT] FIELDS count field ….")
+commands.add(httl, -5, 0, Spec(ONE_KEY, "RO access", flags="fast"), "HTTL key FIELDS count field ….")
+commands.add(httl, -5, 0, Spec(ONE_KEY, "RO access", flags="fast"), "HPTTL key FIELDS count field ….")
+commands.add(httl, -5, 0, Spec(ONE_KEY, "RO access", flags="fast"), "HEXPIRETIME key FIELDS count field ….")
+commands.add(httl, -5, 0, Spec(ONE_KEY, "RO access", flags="fast"), "HPEXPIRETIME key FIELDS count field ….")
+commands.add(
+    hpersist, -5, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"),
+    "HPERSIST key FIELDS count field ….")
+commands.add(hgetdel, -5, WRITES, Spec(ONE_KEY, "RW access delete", flags="fast"), "HGETDEL key FIELDS count field ….")
+commands.add(
+    hgetex, -5, WRITES, Spec(ONE_KEY, "RW access update", flags="fast"),
+    "HGETEX key [EX|PX|EXAT|PXAT time | PERSIST] FIELDS count field ….")
+commands.add(
+    hsetex, -6, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
     "HSETEX key [NX|XX] [FNX|FXX] [EX|PX|EXAT|PXAT time | KEEPTTL] FIELDS count field value ….")

@@ -24,6 +24,7 @@ from fastkv._core.state.field_timers cimport DEADLINE_BYTES, first_field_deadlin
 
 from bisect import bisect_right
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 
@@ -252,19 +253,33 @@ cdef int hrandfield(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("hash")
-commands.add(hdel, -3, WRITES | WRITE_ONLY, ONE_KEY, "HDEL key field [field ...].")
-commands.add(hexists, 3, 0, ONE_KEY, "HEXISTS key field.")
-commands.add(hget, 3, 0, ONE_KEY, "HGET key field.")
-commands.add(hgetall, 2, 0, ONE_KEY, "HGETALL key.")
-commands.add(hincrby, 4, WRITES, ONE_KEY, "HINCRBY key field increment.")
-commands.add(hincrbyfloat, 4, WRITES, ONE_KEY, "HINCRBYFLOAT key field increment.")
-commands.add(hkeys, 2, 0, ONE_KEY, "HKEYS key.")
-commands.add(hlen, 2, 0, ONE_KEY, "HLEN key.")
-commands.add(hmget, -3, 0, ONE_KEY, "HMGET key field [field ...].")
-commands.add(hmset, -4, WRITES | WRITE_ONLY, ONE_KEY, "HMSET key field value [field value ...].")
-commands.add(hrandfield, -2, 0, ONE_KEY, "HRANDFIELD key [count [WITHVALUES]].")
-commands.add(hscan, -3, 0, ONE_KEY, "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES].")
-commands.add(hset, -4, WRITES | WRITE_ONLY, ONE_KEY, "HSET key field value [field value ...].")
-commands.add(hsetnx, 4, WRITES | WRITE_ONLY, ONE_KEY, "HSETNX key field value.")
-commands.add(hstrlen, 3, 0, ONE_KEY, "HSTRLEN key field.")
-commands.add(hvals, 2, 0, ONE_KEY, "HVALS key.")
+commands.add(hdel, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="fast"), "HDEL key field [field ...].")
+commands.add(hexists, 3, 0, Spec(ONE_KEY, "RO", flags="fast"), "HEXISTS key field.")
+commands.add(hget, 3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "HGET key field.")
+commands.add(hgetall, 2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output_order"), "HGETALL key.")
+commands.add(
+    hincrby, 4, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"),
+    "HINCRBY key field increment.")
+commands.add(
+    hincrbyfloat, 4, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"),
+    "HINCRBYFLOAT key field increment.")
+commands.add(hkeys, 2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output_order"), "HKEYS key.")
+commands.add(hlen, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "HLEN key.")
+commands.add(hmget, -3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "HMGET key field [field ...].")
+commands.add(
+    hmset, -4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "HMSET key field value [field value ...].")
+commands.add(
+    hrandfield, -2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "HRANDFIELD key [count [WITHVALUES]].")
+commands.add(
+    hscan, -3, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES].")
+commands.add(
+    hset, -4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "HSET key field value [field value ...].")
+commands.add(
+    hsetnx, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "HSETNX key field value.")
+commands.add(hstrlen, 3, 0, Spec(ONE_KEY, "RO", flags="fast"), "HSTRLEN key field.")
+commands.add(hvals, 2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output_order"), "HVALS key.")

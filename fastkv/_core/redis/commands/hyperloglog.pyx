@@ -28,6 +28,7 @@ from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_PFADD
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY
 
@@ -262,6 +263,11 @@ cdef int pfmerge(Context c, Arguments arguments) except -1:
 
 cdef CommandGroup commands = CommandGroup("hyperloglog")
 commands.add(
-    pfadd, -2, WRITES | WRITE_ONLY, ONE_KEY, "PFADD key [element …]: return whether the estimate may have changed.")
-commands.add(pfcount, -2, 0, ALL_KEYS, "PFCOUNT key …: estimate the number of distinct elements in the union.")
-commands.add(pfmerge, -2, WRITES, ALL_KEYS, "PFMERGE destination [source …]: add the sources to the destination.")
+    pfadd, -2, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "PFADD key [element …]: return whether the estimate may have changed.")
+commands.add(
+    pfcount, -2, 0, Spec(ALL_KEYS, "RW access", flags=""),
+    "PFCOUNT key …: estimate the number of distinct elements in the union.")
+commands.add(
+    pfmerge, -2, WRITES, Spec(ALL_KEYS, "RW access insert", "RO access", flags="denyoom"),
+    "PFMERGE destination [source …]: add the sources to the destination.")

@@ -17,8 +17,9 @@ from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.field_timers cimport first_field_deadline
 
+from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import KeyRange
+from fastkv._core.redis.key_specs import SECOND_ARGUMENT
 
 # The default thresholds of Redis' compact encodings.
 cdef enum:
@@ -172,7 +173,20 @@ cdef int memory(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(describe, -2, NEVER_TOUCHES, KeyRange(2, 2, 1), "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
 commands.add(
-    memory, -2, NEVER_TOUCHES, KeyRange(2, 2, 1),
+    describe, -2, NEVER_TOUCHES,
+    Subcommands(
+        encoding=Spec(SECOND_ARGUMENT, "RO", flags="", tips="nondeterministic_output"),
+        freq=Spec(SECOND_ARGUMENT, "RO", flags="", tips="nondeterministic_output"),
+        idletime=Spec(SECOND_ARGUMENT, "RO", flags="", tips="nondeterministic_output"),
+        refcount=Spec(SECOND_ARGUMENT, "RO", flags="", tips="nondeterministic_output"),
+        help=Spec(flags=HELP_FLAGS),
+    ),
+    "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
+commands.add(
+    memory, -2, NEVER_TOUCHES,
+    Subcommands(
+        usage=Spec(SECOND_ARGUMENT, "RO", flags="", categories=""),
+        help=Spec(flags=HELP_FLAGS, categories=""),
+    ),
     "MEMORY USAGE key [SAMPLES count]: estimate the size of a key in bytes.")

@@ -19,6 +19,7 @@ from fastkv._core.state.changes.key_events cimport (
     EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
 )
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS
 
@@ -149,18 +150,32 @@ cdef int copy(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "DEL key …: delete keys and return how many existed.")
-commands.add(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "UNLINK key …: the same as DEL.")
 commands.add(
-    exists, -2, NEVER_TOUCHES, ALL_KEYS, "EXISTS key …: count the keys that exist. A repeated key counts each time.")
-commands.add(exists, -2, ALWAYS_TOUCHES, ALL_KEYS, "TOUCH key …: mark keys as used, and count those that exist.")
-commands.add(type_of, 2, NEVER_TOUCHES, ONE_KEY, "TYPE key.")
-commands.add(rename, 3, WRITES, TWO_KEYS, "RENAME key newkey: rename a key, keeping its expiry.")
+    delete, -2, WRITES | WRITE_ONLY,
+    Spec(ALL_KEYS, "RM delete", flags="", tips="request_policy:multi_shard response_policy:agg_sum"),
+    "DEL key …: delete keys and return how many existed.")
 commands.add(
-    renamenx, 3, WRITES, TWO_KEYS, "RENAMENX key newkey: rename a key and return 1, or return 0 if newkey exists.")
+    delete, -2, WRITES | WRITE_ONLY,
+    Spec(ALL_KEYS, "RM delete", flags="fast", tips="request_policy:multi_shard response_policy:agg_sum"),
+    "UNLINK key …: the same as DEL.")
 commands.add(
-    move, 3, WRITES, ONE_KEY,
+    exists, -2, NEVER_TOUCHES,
+    Spec(ALL_KEYS, "RO", flags="fast", tips="request_policy:multi_shard response_policy:agg_sum"),
+    "EXISTS key …: count the keys that exist. A repeated key counts each time.")
+commands.add(
+    exists, -2, ALWAYS_TOUCHES,
+    Spec(ALL_KEYS, "RO", flags="fast", tips="request_policy:multi_shard response_policy:agg_sum"),
+    "TOUCH key …: mark keys as used, and count those that exist.")
+commands.add(type_of, 2, NEVER_TOUCHES, Spec(ONE_KEY, "RO", flags="fast"), "TYPE key.")
+commands.add(
+    rename, 3, WRITES, Spec(TWO_KEYS, "RW access delete", "OW update", flags=""),
+    "RENAME key newkey: rename a key, keeping its expiry.")
+commands.add(
+    renamenx, 3, WRITES, Spec(TWO_KEYS, "RW access delete", "OW insert", flags="fast"),
+    "RENAMENX key newkey: rename a key and return 1, or return 0 if newkey exists.")
+commands.add(
+    move, 3, WRITES, Spec(ONE_KEY, "RW access update", flags="fast"),
     "MOVE key index: move a key with its expiry and return 1, or return 0 if it is missing or the target exists.")
 commands.add(
-    copy, -3, WRITES, TWO_KEYS,
+    copy, -3, WRITES, Spec(TWO_KEYS, "RO access", "OW update", flags="denyoom"),
     "COPY source destination [DB index] [REPLACE]: copy a key. Return 1 if it was copied, otherwise 0.")

@@ -12,6 +12,7 @@ from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import TWO_KEYS
 
@@ -108,4 +109,6 @@ cdef int lcs(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("string")
-commands.add(lcs, -3, 0, TWO_KEYS, "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].")
+commands.add(
+    lcs, -3, 0, Spec(TWO_KEYS, "RO access", flags=""),
+    "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].")

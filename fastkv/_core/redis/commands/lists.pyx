@@ -19,6 +19,7 @@ from fastkv._core.state.changes.key_events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, TWO_KEYS, CountedKeys
 
@@ -388,28 +389,53 @@ cdef int lrem(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("list")
-commands.add(lmove, 6, WRITES, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.", timeout_at=LAST)
 commands.add(
-    blmpop, -5, WRITES | POPS_ELEMENTS, CountedKeys(at=2),
+    lmove, 6, WRITES, Spec(TWO_KEYS, "RW access delete", "RW insert", flags="denyoom"),
+    "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.", timeout_at=LAST)
+commands.add(
+    blmpop, -5, WRITES | POPS_ELEMENTS, Spec(CountedKeys(at=2), "RW access delete", flags=""),
     "BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].", timeout_at=1)
-commands.add(blpop, -3, WRITES | POPS_LEFT, ALL_BUT_LAST, "BLPOP key [key ...] timeout.", timeout_at=LAST)
-commands.add(brpop, -3, WRITES | POPS_RIGHT, ALL_BUT_LAST, "BRPOP key [key ...] timeout.", timeout_at=LAST)
-commands.add(rpoplpush, 4, WRITES, TWO_KEYS, "BRPOPLPUSH source destination timeout.", timeout_at=LAST)
-commands.add(lindex, 3, 0, ONE_KEY, "LINDEX key index.")
-commands.add(linsert, 5, WRITES | WRITE_ONLY, ONE_KEY, "LINSERT key BEFORE|AFTER pivot element.")
-commands.add(llen, 2, 0, ONE_KEY, "LLEN key.")
-commands.add(lmove, 5, WRITES, TWO_KEYS, "LMOVE source destination LEFT|RIGHT LEFT|RIGHT.")
 commands.add(
-    lmpop, -4, WRITES | POPS_ELEMENTS, CountedKeys(at=1), "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count].")
-commands.add(lpop, -2, WRITES | POPS_LEFT, ONE_KEY, "LPOP key [count].")
-commands.add(lpos, -3, 0, ONE_KEY, "LPOS key element [RANK rank] [COUNT count] [MAXLEN length].")
-commands.add(lpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSH key element [element ...].")
-commands.add(lpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSHX key element [element ...].")
-commands.add(lrange, 4, 0, ONE_KEY, "LRANGE key start stop.")
-commands.add(lrem, 4, WRITES | WRITE_ONLY, ONE_KEY, "LREM key count element.")
-commands.add(lset, 4, WRITES | WRITE_ONLY, ONE_KEY, "LSET key index element.")
-commands.add(ltrim, 4, WRITES | WRITE_ONLY, ONE_KEY, "LTRIM key start stop.")
-commands.add(rpop, -2, WRITES | POPS_RIGHT, ONE_KEY, "RPOP key [count].")
-commands.add(rpoplpush, 3, WRITES, TWO_KEYS, "RPOPLPUSH source destination.")
-commands.add(rpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSH key element [element ...].")
-commands.add(rpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSHX key element [element ...].")
+    blpop, -3, WRITES | POPS_LEFT, Spec(ALL_BUT_LAST, "RW access delete", flags=""),
+    "BLPOP key [key ...] timeout.", timeout_at=LAST)
+commands.add(
+    brpop, -3, WRITES | POPS_RIGHT, Spec(ALL_BUT_LAST, "RW access delete", flags=""),
+    "BRPOP key [key ...] timeout.", timeout_at=LAST)
+commands.add(
+    rpoplpush, 4, WRITES, Spec(TWO_KEYS, "RW access delete", "RW insert", flags="denyoom"),
+    "BRPOPLPUSH source destination timeout.", timeout_at=LAST)
+commands.add(lindex, 3, 0, Spec(ONE_KEY, "RO access", flags=""), "LINDEX key index.")
+commands.add(
+    linsert, 5, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom"),
+    "LINSERT key BEFORE|AFTER pivot element.")
+commands.add(llen, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "LLEN key.")
+commands.add(
+    lmove, 5, WRITES, Spec(TWO_KEYS, "RW access delete", "RW insert", flags="denyoom"),
+    "LMOVE source destination LEFT|RIGHT LEFT|RIGHT.")
+commands.add(
+    lmpop, -4, WRITES | POPS_ELEMENTS, Spec(CountedKeys(at=1), "RW access delete", flags=""),
+    "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count].")
+commands.add(lpop, -2, WRITES | POPS_LEFT, Spec(ONE_KEY, "RW access delete", flags="fast"), "LPOP key [count].")
+commands.add(
+    lpos, -3, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "LPOS key element [RANK rank] [COUNT count] [MAXLEN length].")
+commands.add(
+    lpush, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "LPUSH key element [element ...].")
+commands.add(
+    lpushx, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "LPUSHX key element [element ...].")
+commands.add(lrange, 4, 0, Spec(ONE_KEY, "RO access", flags=""), "LRANGE key start stop.")
+commands.add(lrem, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""), "LREM key count element.")
+commands.add(lset, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom"), "LSET key index element.")
+commands.add(ltrim, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""), "LTRIM key start stop.")
+commands.add(rpop, -2, WRITES | POPS_RIGHT, Spec(ONE_KEY, "RW access delete", flags="fast"), "RPOP key [count].")
+commands.add(
+    rpoplpush, 3, WRITES, Spec(TWO_KEYS, "RW access delete", "RW insert", flags="denyoom"),
+    "RPOPLPUSH source destination.")
+commands.add(
+    rpush, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "RPUSH key element [element ...].")
+commands.add(
+    rpushx, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "RPUSHX key element [element ...].")

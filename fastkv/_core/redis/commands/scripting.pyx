@@ -18,6 +18,7 @@ import hashlib
 import re
 from collections import OrderedDict
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.key_specs import CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS
@@ -246,14 +247,18 @@ cdef int evalsha(Context c, Arguments arguments) except -1:
 
 cdef CommandGroup commands = CommandGroup("scripting")
 commands.add(
-    eval_source, -3, WRITES | NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    eval_source, -3, WRITES | NO_SCRIPT | RUNS_SCRIPT,
+    Spec(CountedKeys(at=2), "RW access update", flags="noscript stale skip_monitor no_mandatory_keys"),
     "EVAL script count key … argument …: run a Lua script.")
 commands.add(
-    eval_source, -3, NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    eval_source, -3, NO_SCRIPT | RUNS_SCRIPT,
+    Spec(CountedKeys(at=2), "RO access", flags="readonly noscript stale skip_monitor no_mandatory_keys"),
     "EVAL_RO script count key … argument …: run a Lua script that only reads.")
 commands.add(
-    evalsha, -3, WRITES | NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    evalsha, -3, WRITES | NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT,
+    Spec(CountedKeys(at=2), "RW access update", flags="noscript stale skip_monitor no_mandatory_keys"),
     "EVALSHA sha1 count key … argument …: run a cached Lua script.")
 commands.add(
-    evalsha, -3, NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    evalsha, -3, NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT,
+    Spec(CountedKeys(at=2), "RO access", flags="readonly noscript stale skip_monitor no_mandatory_keys"),
     "EVALSHA_RO sha1 count key … argument …: run a cached Lua script that only reads.")

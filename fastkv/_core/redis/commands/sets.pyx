@@ -22,6 +22,7 @@ from fastkv._core.state.changes.key_events cimport (
     EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
 )
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS, CountedKeys
 
@@ -345,20 +346,46 @@ cdef int sintercard(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("set")
-commands.add(sadd, -3, WRITES | WRITE_ONLY, ONE_KEY, "SADD key member [member ...].")
-commands.add(scard, 2, 0, ONE_KEY, "SCARD key.")
-commands.add(sdiff, -2, 0, ALL_KEYS, "SDIFF key [key ...].")
-commands.add(sdiffstore, -3, WRITES, ALL_KEYS, "SDIFFSTORE destination key [key ...].")
-commands.add(sinter, -2, 0, ALL_KEYS, "SINTER key [key ...].")
-commands.add(sintercard, -3, 0, CountedKeys(at=1), "SINTERCARD numkeys key [key ...] [LIMIT limit].")
-commands.add(sinterstore, -3, WRITES, ALL_KEYS, "SINTERSTORE destination key [key ...].")
-commands.add(sismember, 3, 0, ONE_KEY, "SISMEMBER key member.")
-commands.add(smembers, 2, 0, ONE_KEY, "SMEMBERS key.")
-commands.add(smismember, -3, 0, ONE_KEY, "SMISMEMBER key member [member ...].")
-commands.add(smove, 4, WRITES, TWO_KEYS, "SMOVE source destination member.")
-commands.add(spop, -2, WRITES, ONE_KEY, "SPOP key [count].")
-commands.add(srandmember, -2, 0, ONE_KEY, "SRANDMEMBER key [count].")
-commands.add(srem, -3, WRITES | WRITE_ONLY, ONE_KEY, "SREM key member [member ...].")
-commands.add(sscan, -3, 0, ONE_KEY, "SSCAN key cursor [MATCH pattern] [COUNT count].")
-commands.add(sunion, -2, 0, ALL_KEYS, "SUNION key [key ...].")
-commands.add(sunionstore, -3, WRITES, ALL_KEYS, "SUNIONSTORE destination key [key ...].")
+commands.add(
+    sadd, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "SADD key member [member ...].")
+commands.add(scard, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "SCARD key.")
+commands.add(
+    sdiff, -2, 0, Spec(ALL_KEYS, "RO access", flags="", tips="nondeterministic_output_order"),
+    "SDIFF key [key ...].")
+commands.add(
+    sdiffstore, -3, WRITES, Spec(ALL_KEYS, "OW update", "RO access", flags="denyoom"),
+    "SDIFFSTORE destination key [key ...].")
+commands.add(
+    sinter, -2, 0, Spec(ALL_KEYS, "RO access", flags="", tips="nondeterministic_output_order"),
+    "SINTER key [key ...].")
+commands.add(
+    sintercard, -3, 0, Spec(CountedKeys(at=1), "RO access", flags=""),
+    "SINTERCARD numkeys key [key ...] [LIMIT limit].")
+commands.add(
+    sinterstore, -3, WRITES, Spec(ALL_KEYS, "OW update", "RO access", flags="denyoom"),
+    "SINTERSTORE destination key [key ...].")
+commands.add(sismember, 3, 0, Spec(ONE_KEY, "RO", flags="fast"), "SISMEMBER key member.")
+commands.add(
+    smembers, 2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output_order"),
+    "SMEMBERS key.")
+commands.add(smismember, -3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "SMISMEMBER key member [member ...].")
+commands.add(
+    smove, 4, WRITES, Spec(TWO_KEYS, "RW access delete", "RW insert", flags="fast"),
+    "SMOVE source destination member.")
+commands.add(
+    spop, -2, WRITES, Spec(ONE_KEY, "RW access delete", flags="fast", tips="nondeterministic_output"),
+    "SPOP key [count].")
+commands.add(
+    srandmember, -2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "SRANDMEMBER key [count].")
+commands.add(srem, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="fast"), "SREM key member [member ...].")
+commands.add(
+    sscan, -3, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "SSCAN key cursor [MATCH pattern] [COUNT count].")
+commands.add(
+    sunion, -2, 0, Spec(ALL_KEYS, "RO access", flags="", tips="nondeterministic_output_order"),
+    "SUNION key [key ...].")
+commands.add(
+    sunionstore, -3, WRITES, Spec(ALL_KEYS, "OW update", "RO access", flags="denyoom"),
+    "SUNIONSTORE destination key [key ...].")

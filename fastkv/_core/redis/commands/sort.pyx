@@ -22,6 +22,7 @@ from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_SORTSTORE
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
 from fastkv._core.redis.key_specs import SortKeys
 
@@ -221,5 +222,10 @@ cdef int sort_ro(Context c, Arguments arguments) except -1:
 cdef str USAGE = "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] [ALPHA]"
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(sort, -2, WRITES, SortKeys(1, 1, 1), f"SORT {USAGE} [STORE destination].")
-commands.add(sort_ro, -2, 0, SortKeys(1, 1, 1), f"SORT_RO {USAGE}.")
+commands.add(
+    sort, -2, WRITES,
+    Spec(SortKeys(1, 1, 1), "RO access", "OW update", flags="denyoom", categories="set sortedset list dangerous"),
+    f"SORT {USAGE} [STORE destination].")
+commands.add(
+    sort_ro, -2, 0, Spec(SortKeys(1, 1, 1), "RO access", flags="", categories="set sortedset list dangerous"),
+    f"SORT_RO {USAGE}.")

@@ -23,6 +23,7 @@ from fastkv._core.redis.tree cimport Tree, root_of
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import CountedKeys
 
@@ -279,10 +280,18 @@ cdef int zdiffstore(Context c, Arguments arguments) except -1:
 cdef str WEIGHTED_KEYS = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]"
 
 cdef CommandGroup commands = CommandGroup("sorted-set")
-commands.add(zunion, -3, 0, CountedKeys(at=1), f"ZUNION {WEIGHTED_KEYS} [WITHSCORES].")
-commands.add(zinter, -3, 0, CountedKeys(at=1), f"ZINTER {WEIGHTED_KEYS} [WITHSCORES].")
-commands.add(zdiff, -3, 0, CountedKeys(at=1), "ZDIFF numkeys key [key ...] [WITHSCORES].")
-commands.add(zintercard, -3, 0, CountedKeys(at=1), "ZINTERCARD numkeys key [key ...] [LIMIT limit].")
-commands.add(zunionstore, -4, WRITES, CountedKeys(1, 1, 1, at=2), f"ZUNIONSTORE destination {WEIGHTED_KEYS}.")
-commands.add(zinterstore, -4, WRITES, CountedKeys(1, 1, 1, at=2), f"ZINTERSTORE destination {WEIGHTED_KEYS}.")
-commands.add(zdiffstore, -4, WRITES, CountedKeys(1, 1, 1, at=2), "ZDIFFSTORE destination numkeys key [key ...].")
+commands.add(zunion, -3, 0, Spec(CountedKeys(at=1), "RO access", flags=""), f"ZUNION {WEIGHTED_KEYS} [WITHSCORES].")
+commands.add(zinter, -3, 0, Spec(CountedKeys(at=1), "RO access", flags=""), f"ZINTER {WEIGHTED_KEYS} [WITHSCORES].")
+commands.add(zdiff, -3, 0, Spec(CountedKeys(at=1), "RO access", flags=""), "ZDIFF numkeys key [key ...] [WITHSCORES].")
+commands.add(
+    zintercard, -3, 0, Spec(CountedKeys(at=1), "RO access", flags=""),
+    "ZINTERCARD numkeys key [key ...] [LIMIT limit].")
+commands.add(
+    zunionstore, -4, WRITES, Spec(CountedKeys(1, 1, 1, at=2), "OW update", "RO access", flags="denyoom"),
+    f"ZUNIONSTORE destination {WEIGHTED_KEYS}.")
+commands.add(
+    zinterstore, -4, WRITES, Spec(CountedKeys(1, 1, 1, at=2), "OW update", "RO access", flags="denyoom"),
+    f"ZINTERSTORE destination {WEIGHTED_KEYS}.")
+commands.add(
+    zdiffstore, -4, WRITES, Spec(CountedKeys(1, 1, 1, at=2), "OW update", "RO access", flags="denyoom"),
+    "ZDIFFSTORE destination numkeys key [key ...].")

@@ -20,6 +20,7 @@ from fastkv._core.state.changes.key_events cimport (
     EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
 )
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, TWO_KEYS
 
@@ -252,17 +253,31 @@ cdef int zremrangebylex(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("sorted-set")
-commands.add(zrange, -4, 0, ONE_KEY, "ZRANGE key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES].")
-commands.add(zrevrange, -4, 0, ONE_KEY, "ZREVRANGE key start stop [WITHSCORES].")
-commands.add(zrangebyscore, -4, 0, ONE_KEY, "ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count].")
-commands.add(zrevrangebyscore, -4, 0, ONE_KEY, "ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count].")
-commands.add(zrangebylex, -4, 0, ONE_KEY, "ZRANGEBYLEX key min max [LIMIT offset count].")
-commands.add(zrevrangebylex, -4, 0, ONE_KEY, "ZREVRANGEBYLEX key max min [LIMIT offset count].")
-commands.add(zcount, 4, 0, ONE_KEY, "ZCOUNT key min max.")
-commands.add(zlexcount, 4, 0, ONE_KEY, "ZLEXCOUNT key min max.")
 commands.add(
-    zrangestore, -5, WRITES, TWO_KEYS,
+    zrange, -4, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "ZRANGE key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES].")
+commands.add(zrevrange, -4, 0, Spec(ONE_KEY, "RO access", flags=""), "ZREVRANGE key start stop [WITHSCORES].")
+commands.add(
+    zrangebyscore, -4, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count].")
+commands.add(
+    zrevrangebyscore, -4, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count].")
+commands.add(zrangebylex, -4, 0, Spec(ONE_KEY, "RO access", flags=""), "ZRANGEBYLEX key min max [LIMIT offset count].")
+commands.add(
+    zrevrangebylex, -4, 0, Spec(ONE_KEY, "RO access", flags=""),
+    "ZREVRANGEBYLEX key max min [LIMIT offset count].")
+commands.add(zcount, 4, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZCOUNT key min max.")
+commands.add(zlexcount, 4, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZLEXCOUNT key min max.")
+commands.add(
+    zrangestore, -5, WRITES, Spec(TWO_KEYS, "OW update", "RO access", flags="denyoom"),
     "ZRANGESTORE destination source start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count].")
-commands.add(zremrangebyrank, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYRANK key start stop.")
-commands.add(zremrangebyscore, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYSCORE key min max.")
-commands.add(zremrangebylex, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYLEX key min max.")
+commands.add(
+    zremrangebyrank, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""),
+    "ZREMRANGEBYRANK key start stop.")
+commands.add(
+    zremrangebyscore, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""),
+    "ZREMRANGEBYSCORE key min max.")
+commands.add(
+    zremrangebylex, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""),
+    "ZREMRANGEBYLEX key min max.")

@@ -23,6 +23,7 @@ from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, CountedKeys
 
@@ -393,21 +394,38 @@ cdef int bzmpop(Context c, Arguments arguments) except -1:
 
 cdef CommandGroup commands = CommandGroup("sorted-set")
 commands.add(
-    zadd, -4, WRITES | WRITE_ONLY, ONE_KEY, "ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...].")
-commands.add(zincrby, 4, WRITES, ONE_KEY, "ZINCRBY key increment member.")
-commands.add(zrem, -3, WRITES | WRITE_ONLY, ONE_KEY, "ZREM key member [member ...].")
-commands.add(zcard, 2, 0, ONE_KEY, "ZCARD key.")
-commands.add(zscore, 3, 0, ONE_KEY, "ZSCORE key member.")
-commands.add(zmscore, -3, 0, ONE_KEY, "ZMSCORE key member [member ...].")
-commands.add(zrank, -3, 0, ONE_KEY, "ZRANK key member [WITHSCORE].")
-commands.add(zrevrank, -3, 0, ONE_KEY, "ZREVRANK key member [WITHSCORE].")
-commands.add(zrandmember, -2, 0, ONE_KEY, "ZRANDMEMBER key [count [WITHSCORES]].")
-commands.add(zscan, -3, 0, ONE_KEY, "ZSCAN key cursor [MATCH pattern] [COUNT count].")
-commands.add(zpopmin, -2, WRITES | POPS_MEMBERS, ONE_KEY, "ZPOPMIN key [count].")
-commands.add(zpopmax, -2, WRITES | POPS_MEMBERS, ONE_KEY, "ZPOPMAX key [count].")
-commands.add(zmpop, -4, WRITES | POPS_MEMBERS, CountedKeys(at=1), "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
-commands.add(bzpopmin, -3, WRITES | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMIN key [key ...] timeout.", timeout_at=LAST)
-commands.add(bzpopmax, -3, WRITES | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMAX key [key ...] timeout.", timeout_at=LAST)
+    zadd, -4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...].")
 commands.add(
-    bzmpop, -5, WRITES | POPS_MEMBERS, CountedKeys(at=2),
+    zincrby, 4, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"),
+    "ZINCRBY key increment member.")
+commands.add(zrem, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="fast"), "ZREM key member [member ...].")
+commands.add(zcard, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "ZCARD key.")
+commands.add(zscore, 3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZSCORE key member.")
+commands.add(zmscore, -3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZMSCORE key member [member ...].")
+commands.add(zrank, -3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZRANK key member [WITHSCORE].")
+commands.add(zrevrank, -3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZREVRANK key member [WITHSCORE].")
+commands.add(
+    zrandmember, -2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "ZRANDMEMBER key [count [WITHSCORES]].")
+commands.add(
+    zscan, -3, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "ZSCAN key cursor [MATCH pattern] [COUNT count].")
+commands.add(
+    zpopmin, -2, WRITES | POPS_MEMBERS, Spec(ONE_KEY, "RW access delete", flags="fast"),
+    "ZPOPMIN key [count].")
+commands.add(
+    zpopmax, -2, WRITES | POPS_MEMBERS, Spec(ONE_KEY, "RW access delete", flags="fast"),
+    "ZPOPMAX key [count].")
+commands.add(
+    zmpop, -4, WRITES | POPS_MEMBERS, Spec(CountedKeys(at=1), "RW access delete", flags=""),
+    "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
+commands.add(
+    bzpopmin, -3, WRITES | POPS_MEMBERS, Spec(ALL_BUT_LAST, "RW access delete", flags="fast"),
+    "BZPOPMIN key [key ...] timeout.", timeout_at=LAST)
+commands.add(
+    bzpopmax, -3, WRITES | POPS_MEMBERS, Spec(ALL_BUT_LAST, "RW access delete", flags="fast"),
+    "BZPOPMAX key [key ...] timeout.", timeout_at=LAST)
+commands.add(
+    bzmpop, -5, WRITES | POPS_MEMBERS, Spec(CountedKeys(at=2), "RW access delete", flags=""),
     "BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count].", timeout_at=1)

@@ -18,8 +18,9 @@ from fastkv._core.state.changes.key_events cimport (
     EVENT_XGROUP_CREATE, EVENT_XGROUP_DELCONSUMER, EVENT_XGROUP_DESTROY, EVENT_XGROUP_SETID,
 )
 
+from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY, KeyRange, StreamKeys
+from fastkv._core.redis.key_specs import ONE_KEY, SECOND_ARGUMENT, StreamKeys
 
 cdef enum:
     DEFAULT_CLAIM_COUNT = 100
@@ -646,18 +647,37 @@ cdef int xinfo(Context c, Arguments arguments) except -1:
 
 cdef CommandGroup commands = CommandGroup("stream")
 commands.add(
-    xgroup, -2, WRITES | WRITE_ONLY, KeyRange(2, 2, 1),
+    xgroup, -2, WRITES | WRITE_ONLY,
+    Subcommands(
+        create=Spec(SECOND_ARGUMENT, "RW insert", flags="denyoom"),
+        createconsumer=Spec(SECOND_ARGUMENT, "RW insert", flags="denyoom"),
+        delconsumer=Spec(SECOND_ARGUMENT, "RW delete", flags=""),
+        destroy=Spec(SECOND_ARGUMENT, "RW delete", flags=""),
+        setid=Spec(SECOND_ARGUMENT, "RW update", flags=""),
+        help=Spec(flags=HELP_FLAGS),
+    ),
     "XGROUP CREATE|SETID|DESTROY|CREATECONSUMER|DELCONSUMER key group [argument ...].")
 commands.add(
-    xreadgroup, -7, WRITES, StreamKeys(),
+    xreadgroup, -7, WRITES, Spec(StreamKeys(), "RO access", flags=""),
     "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...].",
     timeout_at=AFTER_BLOCK)
-commands.add(xack, -4, WRITES | WRITE_ONLY, ONE_KEY, "XACK key group id [id ...].")
-commands.add(xpending, -3, 0, ONE_KEY, "XPENDING key group [[IDLE milliseconds] start end count [consumer]].")
+commands.add(xack, -4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="fast"), "XACK key group id [id ...].")
 commands.add(
-    xclaim, -6, WRITES, ONE_KEY,
+    xpending, -3, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),
+    "XPENDING key group [[IDLE milliseconds] start end count [consumer]].")
+commands.add(
+    xclaim, -6, WRITES, Spec(ONE_KEY, "RW update", flags="fast", tips="nondeterministic_output"),
     "XCLAIM key group consumer min-idle-time id [id ...] [IDLE milliseconds] [TIME unix-milliseconds] "
     "[RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id].")
 commands.add(
-    xautoclaim, -6, WRITES, ONE_KEY, "XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID].")
-commands.add(xinfo, -2, 0, KeyRange(2, 2, 1), "XINFO STREAM|GROUPS|CONSUMERS key [argument ...].")
+    xautoclaim, -6, WRITES, Spec(ONE_KEY, "RW delete", flags="fast", tips="nondeterministic_output"),
+    "XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID].")
+commands.add(
+    xinfo, -2, 0,
+    Subcommands(
+        consumers=Spec(SECOND_ARGUMENT, "RO access", flags="", tips="nondeterministic_output"),
+        groups=Spec(SECOND_ARGUMENT, "RO access", flags=""),
+        stream=Spec(SECOND_ARGUMENT, "RO access", flags=""),
+        help=Spec(flags=HELP_FLAGS),
+    ),
+    "XINFO STREAM|GROUPS|CONSUMERS key [argument ...].")

@@ -19,6 +19,7 @@ from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option, is_word
 from fastkv._core.state.changes.key_events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, StreamKeys
 
@@ -472,20 +473,25 @@ cdef int xread(Context c, Arguments arguments) except -1:
 
 cdef CommandGroup commands = CommandGroup("stream")
 commands.add(
-    xadd, -5, WRITES | WRITE_ONLY, ONE_KEY,
+    xadd, -5, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast", tips="nondeterministic_output"),
     "XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value "
     "[field value ...].")
 commands.add(
-    xtrim, -4, WRITES | WRITE_ONLY, ONE_KEY,
+    xtrim, -4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="", tips="nondeterministic_output"),
     "XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED].")
-commands.add(xdel, -3, WRITES | WRITE_ONLY, ONE_KEY, "XDEL key id [id ...].")
-commands.add(xdelex, -5, WRITES | WRITE_ONLY, ONE_KEY, "XDELEX key [KEEPREF|DELREF|ACKED] IDS numids id [id ...].")
+commands.add(xdel, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="fast"), "XDEL key id [id ...].")
 commands.add(
-    xackdel, -6, WRITES | WRITE_ONLY, ONE_KEY, "XACKDEL key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...].")
-commands.add(xsetid, -3, WRITES | WRITE_ONLY, ONE_KEY, "XSETID key id [ENTRIESADDED count] [MAXDELETEDID id].")
-commands.add(xlen, 2, 0, ONE_KEY, "XLEN key.")
-commands.add(forward_range, -4, 0, ONE_KEY, "XRANGE key start end [COUNT count].")
-commands.add(reverse_range, -4, 0, ONE_KEY, "XREVRANGE key end start [COUNT count].")
+    xdelex, -5, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="fast"),
+    "XDELEX key [KEEPREF|DELREF|ACKED] IDS numids id [id ...].")
 commands.add(
-    xread, -4, 0, StreamKeys(),
+    xackdel, -6, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update delete", flags="fast"),
+    "XACKDEL key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...].")
+commands.add(
+    xsetid, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW update", flags="denyoom fast"),
+    "XSETID key id [ENTRIESADDED count] [MAXDELETEDID id].")
+commands.add(xlen, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "XLEN key.")
+commands.add(forward_range, -4, 0, Spec(ONE_KEY, "RO access", flags=""), "XRANGE key start end [COUNT count].")
+commands.add(reverse_range, -4, 0, Spec(ONE_KEY, "RO access", flags=""), "XREVRANGE key end start [COUNT count].")
+commands.add(
+    xread, -4, 0, Spec(StreamKeys(), "RO access", flags=""),
     "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].", timeout_at=AFTER_BLOCK)

@@ -23,6 +23,7 @@ from fastkv._core.state.changes.key_events cimport (
 
 from xxhash import xxh3_64_intdigest
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, CountedKeys, KeyRange
 
@@ -409,43 +410,79 @@ cdef int incrbyfloat(Context c, Arguments arguments) except -1:
     return c.reply.bulk(text)
 
 
+def _key_flags_of_set(arguments):
+    options = {word.lower() for word in arguments[3:]}
+    return "RW access update" if options & {b"get", b"ifeq", b"ifne", b"ifdeq", b"ifdne"} else "OW update"
+
+
+def _key_flags_of_delex(arguments):
+    return "RM delete" if len(arguments) == 2 else "RW delete"
+
+
 cdef CommandGroup commands = CommandGroup("string")
-commands.add(get, 2, 0, ONE_KEY, "GET key.")
+commands.add(get, 2, 0, Spec(ONE_KEY, "RO access", flags="fast"), "GET key.")
 commands.add(
-    store, -3, WRITES | WRITE_ONLY, ONE_KEY,
+    store, -3, WRITES | WRITE_ONLY,
+    Spec(ONE_KEY, "RW access update variable_flags", flags="denyoom", key_flags_for=_key_flags_of_set),
     "SET key value [NX|XX] [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET]"
     " [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].")
 commands.add(
-    setnx, 3, WRITES | WRITE_ONLY, ONE_KEY, "SETNX key value: set the key and return 1, or return 0 if it exists.")
-commands.add(setex, 4, WRITES | WRITE_ONLY, ONE_KEY, "SETEX key seconds value.")
-commands.add(psetex, 4, WRITES | WRITE_ONLY, ONE_KEY, "PSETEX key milliseconds value.")
-commands.add(getset, 3, WRITES, ONE_KEY, "GETSET key value: set the key and return its previous value.")
-commands.add(getdel, 2, WRITES, ONE_KEY, "GETDEL key: delete the key and return its value.")
+    setnx, 3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "OW insert", flags="denyoom fast"),
+    "SETNX key value: set the key and return 1, or return 0 if it exists.")
+commands.add(setex, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "OW update", flags="denyoom"), "SETEX key seconds value.")
 commands.add(
-    getex, -2, WRITES, ONE_KEY,
+    psetex, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "OW update", flags="denyoom"),
+    "PSETEX key milliseconds value.")
+commands.add(
+    getset, 3, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"),
+    "GETSET key value: set the key and return its previous value.")
+commands.add(
+    getdel, 2, WRITES, Spec(ONE_KEY, "RW access delete", flags="fast"),
+    "GETDEL key: delete the key and return its value.")
+commands.add(
+    getex, -2, WRITES, Spec(ONE_KEY, "RW access update", flags="fast"),
     "GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: return the value and change its expiry.")
-commands.add(digest, 2, 0, ONE_KEY, "DIGEST key: return the value's XXH3 hash, for IFDEQ and IFDNE.")
-commands.add(delex, -2, WRITES | WRITE_ONLY, ONE_KEY, "DELEX key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest].")
-commands.add(delifeq, 3, WRITES, ONE_KEY, "DELIFEQ key value: delete the key if it has this value.")
-commands.add(mget, -2, 0, ALL_KEYS, "MGET key ….")
-commands.add(mset, -3, WRITES | WRITE_ONLY, KeyRange(1, -1, 2), "MSET key value ….")
 commands.add(
-    msetnx, -3, WRITES | WRITE_ONLY, KeyRange(1, -1, 2),
+    digest, 2, 0, Spec(ONE_KEY, "RO access", flags="fast"),
+    "DIGEST key: return the value's XXH3 hash, for IFDEQ and IFDNE.")
+commands.add(
+    delex, -2, WRITES | WRITE_ONLY,
+    Spec(ONE_KEY, "RW delete variable_flags", flags="fast", key_flags_for=_key_flags_of_delex),
+    "DELEX key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest].")
+commands.add(
+    delifeq, 3, WRITES, Spec(ONE_KEY, "RM delete", flags="fast"),
+    "DELIFEQ key value: delete the key if it has this value.")
+commands.add(mget, -2, 0, Spec(ALL_KEYS, "RO access", flags="fast", tips="request_policy:multi_shard"), "MGET key ….")
+commands.add(
+    mset, -3, WRITES | WRITE_ONLY,
+    Spec(
+        KeyRange(1, -1, 2), "OW update", flags="denyoom",
+        tips="request_policy:multi_shard response_policy:all_succeeded"),
+    "MSET key value ….")
+commands.add(
+    msetnx, -3, WRITES | WRITE_ONLY, Spec(KeyRange(1, -1, 2), "OW insert", flags="denyoom"),
     "MSETNX key value …: set all keys and return 1, or set none and return 0 if any exists.")
 commands.add(
-    msetex, -4, WRITES | WRITE_ONLY, CountedKeys(at=1, stride=2),
+    msetex, -4, WRITES | WRITE_ONLY,
+    Spec(
+        CountedKeys(at=1, stride=2), "OW update", flags="denyoom",
+        tips="request_policy:multi_shard response_policy:all_succeeded"),
     "MSETEX numkeys key value … [NX|XX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]: set all keys and return 1, or none.")
-commands.add(length, 2, 0, ONE_KEY, "STRLEN key.")
-commands.add(append, 3, WRITES, ONE_KEY, "APPEND key value: append to the value and return its new length.")
+commands.add(length, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "STRLEN key.")
 commands.add(
-    getrange, 4, 0, ONE_KEY,
+    append, 3, WRITES, Spec(ONE_KEY, "RW insert", flags="denyoom fast"),
+    "APPEND key value: append to the value and return its new length.")
+commands.add(
+    getrange, 4, 0, Spec(ONE_KEY, "RO access", flags=""),
     "GETRANGE key start end: return a substring. Bounds are inclusive; negative ones count from the end.")
-commands.add(getrange, 4, 0, ONE_KEY, "SUBSTR key start end: the former name of GETRANGE.")
+commands.add(getrange, 4, 0, Spec(ONE_KEY, "RO access", flags=""), "SUBSTR key start end: the former name of GETRANGE.")
 commands.add(
-    setrange, 4, WRITES, ONE_KEY,
+    setrange, 4, WRITES, Spec(ONE_KEY, "RW update", flags="denyoom"),
     "SETRANGE key offset value: overwrite part of the value, padding with zero bytes. Return the new length.")
-commands.add(incr, 2, WRITES, ONE_KEY, "INCR key.")
-commands.add(decr, 2, WRITES, ONE_KEY, "DECR key.")
-commands.add(incrby, 3, WRITES, ONE_KEY, "INCRBY key increment.")
-commands.add(decrby, 3, WRITES, ONE_KEY, "DECRBY key decrement.")
-commands.add(incrbyfloat, 3, WRITES, ONE_KEY, "INCRBYFLOAT key increment: add to a float and return the new value.")
+commands.add(incr, 2, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"), "INCR key.")
+commands.add(decr, 2, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"), "DECR key.")
+commands.add(incrby, 3, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"), "INCRBY key increment.")
+commands.add(decrby, 3, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"), "DECRBY key decrement.")
+commands.add(
+    incrbyfloat, 3, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"),
+    "INCRBYFLOAT key increment: add to a float and return the new value.")

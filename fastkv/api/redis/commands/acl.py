@@ -10,12 +10,13 @@ from itertools import filterfalse, islice
 
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
+from fastkv._core.redis.command_spec import CATEGORIES, CONTAINER, Spec
 from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.acl_rules import Selector, denied_commands, escape_name, right_of, selectors_of
 from fastkv.api.redis.command_table import Command, find, help_command, unsupported, with_engine_subcommands
 from fastkv.api.redis.commands import acl_changes
 from fastkv.api.redis.commands.arguments import parse_int64
-from fastkv.api.redis.commands.command_flags import CATEGORIES, categories_of
+from fastkv.api.redis.commands.command_flags import categories_of
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name
 from fastkv.api.redis.messaging.pubsub import may_subscribe
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
@@ -223,21 +224,47 @@ def build_commands(table: Table) -> Sequence[Command]:
     """Return the descriptors of ACL and its subcommands."""
     descriptions = _Descriptions(table)
     subcommands = (
-        Command("acl|cat", -2, on_session=descriptions.categories),
-        Command("acl|deluser", -3, on_session=acl_changes.delete_users, permission="users"),
-        Command("acl|dryrun", -4, on_session=descriptions.dry_run, permission="users"),
-        Command("acl|genpass", -2, on_session=generate_password),
-        Command("acl|getuser", 3, on_session=descriptions.get_user),
-        Command("acl|list", 2, on_session=descriptions.list_users, permission="users"),
-        Command("acl|log", -2, on_session=denials, permission="users"),
-        Command("acl|setuser", -3, on_session=descriptions.set_user, permission="users"),
-        Command("acl|users", 2, on_session=users, permission="users"),
-        Command("acl|whoami", 2, on_session=whoami),
+        Command("acl|cat", -2, Spec(flags="noscript loading stale"), on_session=descriptions.categories),
+        Command(
+            "acl|deluser",
+            -3,
+            Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+            on_session=acl_changes.delete_users,
+            permission="users",
+        ),
+        Command(
+            "acl|dryrun", -4, Spec(flags="noscript loading stale"), on_session=descriptions.dry_run, permission="users"
+        ),
+        Command("acl|genpass", -2, Spec(flags="noscript loading stale"), on_session=generate_password),
+        Command("acl|getuser", 3, Spec(flags="admin noscript loading stale"), on_session=descriptions.get_user),
+        Command(
+            "acl|list", 2, Spec(flags="noscript loading stale"), on_session=descriptions.list_users, permission="users"
+        ),
+        Command("acl|log", -2, Spec(flags="noscript loading stale"), on_session=denials, permission="users"),
+        Command(
+            "acl|setuser",
+            -3,
+            Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+            on_session=descriptions.set_user,
+            permission="users",
+        ),
+        Command("acl|users", 2, Spec(flags="noscript loading stale"), on_session=users, permission="users"),
+        Command("acl|whoami", 2, Spec(flags="noscript loading stale"), on_session=whoami),
     )
     return (
-        Command("acl", -2, group=True),
+        Command("acl", -2, CONTAINER, group=True),
         *subcommands,
         help_command("acl", subcommands, "`fastkv user`, `fastkv role` and `fastkv token` also change users."),
-        unsupported("acl|load", 2, "there is no ACL file, so use `fastkv user set` and `fastkv role set`"),
-        unsupported("acl|save", 2, "ACL SETUSER and `fastkv user set` store each change on all nodes"),
+        unsupported(
+            "acl|load",
+            2,
+            Spec(flags="admin noscript loading stale"),
+            "there is no ACL file, so use `fastkv user set` and `fastkv role set`",
+        ),
+        unsupported(
+            "acl|save",
+            2,
+            Spec(flags="admin noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+            "ACL SETUSER and `fastkv user set` store each change on all nodes",
+        ),
     )

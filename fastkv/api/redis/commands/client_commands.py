@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.requests import Unexecuted
 from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
@@ -443,18 +444,33 @@ def _parse_switch(text: bytes) -> bool:
 
 
 COMMANDS = (
-    Command("client", -2, group=True),
-    Command("client|getname", 2, on_session=get_name),
-    Command("client|id", 2, on_session=client_id),
-    Command("client|info", 2, on_session=info),
-    Command("client|kill", -3, on_session=kill),
-    Command("client|list", -2, on_session=list_clients),
-    Command("client|no-evict", 3, on_session=no_evict),
-    Command("client|no-touch", 3, on_session=no_touch),
-    Command("client|pause", -3, on_session=pause, permission="members"),
-    Command("client|reply", 3, on_session=reply, no_multi=True),
-    Command("client|setinfo", 4, on_session=set_info),
-    Command("client|setname", 3, on_session=set_name),
-    Command("client|unblock", -3, on_session=unblock),
-    Command("client|unpause", 2, on_session=unpause, permission="members"),
+    Command("client", -2, Spec(flags="", categories="connection"), group=True),
+    Command("client|getname", 2, Spec(flags="noscript loading stale"), on_session=get_name),
+    Command("client|id", 2, Spec(flags="noscript loading stale"), on_session=client_id),
+    Command("client|info", 2, Spec(flags="noscript loading stale", tips="nondeterministic_output"), on_session=info),
+    Command("client|kill", -3, Spec(flags="admin noscript loading stale"), on_session=kill),
+    Command(
+        "client|list",
+        -2,
+        Spec(flags="admin noscript loading stale", tips="nondeterministic_output"),
+        on_session=list_clients,
+    ),
+    Command("client|no-evict", 3, Spec(flags="admin noscript loading stale"), on_session=no_evict),
+    Command("client|no-touch", 3, Spec(flags="noscript loading stale"), on_session=no_touch),
+    Command("client|pause", -3, Spec(flags="noscript loading stale"), on_session=pause, permission="members"),
+    Command("client|reply", 3, Spec(flags="noscript loading stale"), on_session=reply, no_multi=True),
+    Command(
+        "client|setinfo",
+        4,
+        Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=set_info,
+    ),
+    Command(
+        "client|setname",
+        3,
+        Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=set_name,
+    ),
+    Command("client|unblock", -3, Spec(flags="admin noscript loading stale"), on_session=unblock),
+    Command("client|unpause", 2, Spec(flags="noscript loading stale"), on_session=unpause, permission="members"),
 )

@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv.api.redis.agreement import wait_for_agreement
 from fastkv.api.redis.command_table import Command, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -30,14 +31,6 @@ from fastkv.wire.requests import Range
 PAGE_KEYS = 1000
 DISABLED = "ERR This instance has cluster support disabled"
 NO_PRIMARY = "CLUSTERDOWN this node cannot serve and knows no node that can; query another node"
-REFUSED = {
-    "addslots addslotsrange delslots delslotsrange flushslots setslot": "use `fastkv shard`",
-    "bumpepoch set-config-epoch": "the cluster sets its own epoch",
-    "failover": "stop the primary to move its clients, or use `fastkv leader transfer` to move the leader",
-    "forget reset": "use `fastkv member remove`",
-    "meet replicate": "use `fastkv member add`",
-}
-"""The subcommands that change a Redis Cluster, each with the reason or the alternative."""
 
 
 def _own_id(session: Session) -> str:
@@ -280,7 +273,7 @@ async def asking(session: Session, arguments: Sequence[bytes]) -> Reply:
     return OK
 
 
-def _on_cluster_port(name: str, arity: int, handler: SessionHandler) -> Command:
+def _on_cluster_port(name: str, arity: int, spec: Spec, handler: SessionHandler) -> Command:
     """Return a command that the other ports refuse, which is how clients detect a server without cluster mode."""
 
     async def run(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -292,29 +285,62 @@ def _on_cluster_port(name: str, arity: int, handler: SessionHandler) -> Command:
         return await handler(session, arguments)
 
     run.__doc__ = handler.__doc__
-    return Command(name, arity, on_session=run)
+    return Command(name, arity, spec, on_session=run)
 
 
 _SUBCOMMANDS = (
-    _on_cluster_port("cluster|count-failure-reports", 3, count_failure_reports),
-    _on_cluster_port("cluster|countkeysinslot", 3, count_keys_in_slot)._replace(no_multi=True),
-    _on_cluster_port("cluster|getkeysinslot", 4, get_keys_in_slot)._replace(no_multi=True),
-    _on_cluster_port("cluster|info", 2, info),
-    _on_cluster_port("cluster|keyslot", 3, key_slot),
-    _on_cluster_port("cluster|links", 2, links),
-    _on_cluster_port("cluster|myid", 2, my_id),
-    _on_cluster_port("cluster|myshardid", 2, my_shard_id),
-    _on_cluster_port("cluster|nodes", 2, list_nodes),
-    _on_cluster_port("cluster|replicas", 3, replicas),
-    _on_cluster_port("cluster|saveconfig", 2, save_config),
-    _on_cluster_port("cluster|shards", 2, shards),
-    _on_cluster_port("cluster|slaves", 3, replicas),
-    _on_cluster_port("cluster|slots", 2, slots),
+    _on_cluster_port(
+        "cluster|count-failure-reports",
+        3,
+        Spec(flags="admin stale", tips="nondeterministic_output"),
+        count_failure_reports,
+    ),
+    _on_cluster_port("cluster|countkeysinslot", 3, Spec(flags="stale"), count_keys_in_slot)._replace(no_multi=True),
+    _on_cluster_port(
+        "cluster|getkeysinslot", 4, Spec(flags="stale", tips="nondeterministic_output"), get_keys_in_slot
+    )._replace(no_multi=True),
+    _on_cluster_port("cluster|info", 2, Spec(flags="stale", tips="nondeterministic_output"), info),
+    _on_cluster_port("cluster|keyslot", 3, Spec(flags="stale"), key_slot),
+    _on_cluster_port("cluster|links", 2, Spec(flags="stale", tips="nondeterministic_output"), links),
+    _on_cluster_port("cluster|myid", 2, Spec(flags="stale"), my_id),
+    _on_cluster_port("cluster|myshardid", 2, Spec(flags="stale", tips="nondeterministic_output"), my_shard_id),
+    _on_cluster_port("cluster|nodes", 2, Spec(flags="stale", tips="nondeterministic_output"), list_nodes),
+    _on_cluster_port("cluster|replicas", 3, Spec(flags="admin stale", tips="nondeterministic_output"), replicas),
+    _on_cluster_port("cluster|saveconfig", 2, Spec(flags="admin stale no_async_loading"), save_config),
+    _on_cluster_port("cluster|shards", 2, Spec(flags="loading stale", tips="nondeterministic_output"), shards),
+    _on_cluster_port("cluster|slaves", 3, Spec(flags="admin stale", tips="nondeterministic_output"), replicas),
+    _on_cluster_port("cluster|slots", 2, Spec(flags="loading stale", tips="nondeterministic_output"), slots),
 )
+
+USE_SHARD = "use `fastkv shard`"
+USE_ADD = "use `fastkv member add`"
+USE_REMOVE = "use `fastkv member remove`"
+OWN_EPOCH = "the cluster sets its own epoch"
+NO_FAILOVER = "stop the primary to move its clients, or use `fastkv leader transfer` to move the leader"
+_CHANGE = Spec(flags="admin stale no_async_loading")
+_REFUSED = (
+    unsupported("cluster|addslots", -2, _CHANGE, USE_SHARD),
+    unsupported("cluster|addslotsrange", -2, _CHANGE, USE_SHARD),
+    unsupported("cluster|delslots", -2, _CHANGE, USE_SHARD),
+    unsupported("cluster|delslotsrange", -2, _CHANGE, USE_SHARD),
+    unsupported("cluster|flushslots", -2, _CHANGE, USE_SHARD),
+    unsupported("cluster|setslot", -2, _CHANGE, USE_SHARD),
+    unsupported(
+        "cluster|bumpepoch", -2, Spec(flags="admin stale no_async_loading", tips="nondeterministic_output"), OWN_EPOCH
+    ),
+    unsupported("cluster|set-config-epoch", -2, _CHANGE, OWN_EPOCH),
+    unsupported("cluster|failover", -2, _CHANGE, NO_FAILOVER),
+    unsupported("cluster|forget", -2, _CHANGE, USE_REMOVE),
+    unsupported("cluster|reset", -2, Spec(flags="admin noscript stale"), USE_REMOVE),
+    unsupported("cluster|meet", -2, _CHANGE, USE_ADD),
+    unsupported("cluster|replicate", -2, _CHANGE, USE_ADD),
+)
+"""The subcommands that change a Redis Cluster, each with the reason or the alternative."""
+
 COMMANDS = (
-    _on_cluster_port("asking", 1, asking),
-    Command("cluster", -2, group=True),
+    _on_cluster_port("asking", 1, Spec(flags="fast", categories="connection"), asking),
+    Command("cluster", -2, CONTAINER, group=True),
     *_SUBCOMMANDS,
-    *(unsupported(f"cluster|{name}", -2, advice) for names, advice in REFUSED.items() for name in names.split()),
+    *_REFUSED,
     help_command("cluster", _SUBCOMMANDS, "They need server.redis_cluster_port. `fastkv member` changes nodes."),
 )

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys, RadiusKeys, SortKeys, StreamKeys
 from fastkv.api.redis.command_table import Command, find, subcommands_of, with_engine_subcommands
 from fastkv.api.redis.commands.arguments import encode_array, select_known
-from fastkv.api.redis.commands.command_flags import categories_of, flags_of, tips_of
-from fastkv.api.redis.commands.key_flags import READS, declared_flags, key_flags
+from fastkv.api.redis.commands.command_flags import categories_of, flags_of
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.replies import (
     SYNTAX_ERROR,
@@ -77,17 +77,45 @@ def build_commands(table: Table) -> Sequence[Command]:
     async def get_keys_and_flags(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND GETKEYSANDFLAGS command …: return each key, and what the command does to it."""
         keys = _find_keys(described(), arguments)
-        flags = [_words(each.split()) for each in key_flags(find(described(), arguments), arguments)]
+        spec = find(described(), arguments).spec
+        key_flags = spec.key_flags if spec.key_flags_for is None else (spec.key_flags_for(arguments),)
+        flags = [_words(each.split()) for each in key_flags]
         return await encode_array(session, range(len(keys)), lambda at: [keys[at], flags[-1 if at else 0]])
 
     return (
-        Command("command", -1, on_session=describe, group=True),
-        Command("command|count", 2, on_session=count),
-        Command("command|docs", -2, on_session=docs),
-        Command("command|getkeys", -3, on_session=get_keys),
-        Command("command|getkeysandflags", -3, on_session=get_keys_and_flags),
-        Command("command|info", -2, on_session=describe),
-        Command("command|list", -2, on_session=names),
+        Command(
+            "command",
+            -1,
+            Spec(flags="loading stale", tips="nondeterministic_output_order", categories="connection"),
+            on_session=describe,
+            group=True,
+        ),
+        Command("command|count", 2, Spec(flags="loading stale", categories="connection"), on_session=count),
+        Command(
+            "command|docs",
+            -2,
+            Spec(flags="loading stale", tips="nondeterministic_output_order", categories="connection"),
+            on_session=docs,
+        ),
+        Command("command|getkeys", -3, Spec(flags="loading stale", categories="connection"), on_session=get_keys),
+        Command(
+            "command|getkeysandflags",
+            -3,
+            Spec(flags="loading stale", categories="connection"),
+            on_session=get_keys_and_flags,
+        ),
+        Command(
+            "command|info",
+            -2,
+            Spec(flags="loading stale", tips="nondeterministic_output_order", categories="connection"),
+            on_session=describe,
+        ),
+        Command(
+            "command|list",
+            -2,
+            Spec(flags="loading stale", tips="nondeterministic_output_order", categories="connection"),
+            on_session=names,
+        ),
     )
 
 
@@ -126,7 +154,7 @@ def _info_entry(table: Table, command: Command) -> Reply:
         keys.last,
         keys.step,
         _words(f"@{name}" for name in categories_of(command)),
-        ReplySet(tip.encode() for tip in tips_of(command)),
+        ReplySet(tip.encode() for tip in command.spec.tips),
         ReplySet(_key_specs(command)),
         [_info_entry(table, part) for part in subcommands_of(table, command.name)] or ReplySet(),
     ]
@@ -134,7 +162,8 @@ def _info_entry(table: Table, command: Command) -> Reply:
 
 def _key_specs(command: Command) -> list[Reply]:
     """Return where a command's keys are, and what it does to them."""
-    keys, flags = command.routing_keys, declared_flags(command)
+    keys = command.routing_keys
+    flags = command.spec.key_flags
     specs = []
     if keys.first:
         last = keys.last if keys.last < 0 else keys.last - keys.first
@@ -152,7 +181,7 @@ def _key_specs(command: Command) -> list[Reply]:
         case RadiusKeys():
             specs += [_spec(flags[-1], _after(word, keys.options_at), _up_to(0)) for word in (b"STORE", b"STOREDIST")]
         case SortKeys():
-            specs.append(_spec(READS, UNKNOWN, UNKNOWN))        # the patterns
+            specs.append(_spec("RO access", UNKNOWN, UNKNOWN))        # the patterns
             specs += [_spec(destination, UNKNOWN, UNKNOWN) for destination in flags[1:]]
     return specs
 

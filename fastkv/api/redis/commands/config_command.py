@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv._core.state.capacity.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -176,9 +177,25 @@ async def reset_statistics(session: Session, arguments: Sequence[bytes]) -> Repl
 
 
 COMMANDS = (
-    Command("config", -2, group=True),
-    Command("config|get", -3, on_session=get),
-    Command("config|resetstat", 2, on_session=reset_statistics, permission="members"),
-    unsupported("config|rewrite", 2, "edit the configuration file, and check it with `fastkv config check`"),
-    Command("config|set", -4, on_session=set_config),
+    Command("config", -2, CONTAINER, group=True),
+    Command("config|get", -3, Spec(flags="admin noscript loading stale"), on_session=get),
+    Command(
+        "config|resetstat",
+        2,
+        Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=reset_statistics,
+        permission="members",
+    ),
+    unsupported(
+        "config|rewrite",
+        2,
+        Spec(flags="admin noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        "edit the configuration file, and check it with `fastkv config check`",
+    ),
+    Command(
+        "config|set",
+        -4,
+        Spec(flags="admin noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=set_config,
+    ),
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv.api.redis import proxied
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -185,12 +186,42 @@ def user_name(session: Session) -> bytes:
 
 
 COMMANDS = (
-    Command("auth", -2, on_session=auth, requires_auth=False, queueable=False),
-    Command("hello", -1, on_session=hello, requires_auth=False, queueable=False),
+    Command(
+        "auth",
+        -2,
+        Spec(flags="noscript loading stale fast allow_busy"),
+        on_session=auth,
+        requires_auth=False,
+        queueable=False,
+    ),
+    Command(
+        "hello",
+        -1,
+        Spec(flags="noscript loading stale fast allow_busy"),
+        on_session=hello,
+        requires_auth=False,
+        queueable=False,
+    ),
     with_session("ping", ping)._replace(while_subscribed=True),
     with_session("echo", echo),
-    Command("quit", -1, on_session=quit_connection, requires_auth=False, queueable=False, while_subscribed=True),
-    Command("reset", 1, on_session=reset, requires_auth=False, queueable=False, while_subscribed=True),
-    Command("readonly", 1, on_session=readonly),
-    Command("readwrite", 1, on_session=readwrite),
+    Command(
+        "quit",
+        -1,
+        Spec(flags="noscript loading stale fast allow_busy"),
+        on_session=quit_connection,
+        requires_auth=False,
+        queueable=False,
+        while_subscribed=True,
+    ),
+    Command(
+        "reset",
+        1,
+        Spec(flags="noscript loading stale fast allow_busy"),
+        on_session=reset,
+        requires_auth=False,
+        queueable=False,
+        while_subscribed=True,
+    ),
+    Command("readonly", 1, Spec(flags="loading stale fast"), on_session=readonly),
+    Command("readwrite", 1, Spec(flags="loading stale fast"), on_session=readwrite),
 )

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY, Status
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.commands.databases import DIRECT_FLUSH
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import is_flush_mode
@@ -140,5 +141,5 @@ COMMANDS = (
     with_session("flushall", flush_all),
     with_session("flushdb", flush_db),
     with_session("select", select),
-    Command("swapdb", 3, on_session=swap, no_multi=True),
+    Command("swapdb", 3, Spec(flags="write fast", categories="keyspace dangerous"), on_session=swap, no_multi=True),
 )

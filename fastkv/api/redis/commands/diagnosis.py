@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command, help_command
 from fastkv.api.redis.commands.arguments import parse_int64, select_known
 from fastkv.api.redis.diagnostics.monitor import PERMISSION
@@ -120,24 +121,95 @@ async def monitor(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 SLOWLOG = (
-    Command("slowlog|get", -2, on_session=get_slow, permission=PERMISSION),
-    Command("slowlog|len", 2, on_session=count_slow, permission="status"),
-    Command("slowlog|reset", 2, on_session=reset_slow, permission="members"),
+    Command(
+        "slowlog|get",
+        -2,
+        Spec(flags="loading stale", tips="nondeterministic_output request_policy:all_nodes"),
+        on_session=get_slow,
+        permission=PERMISSION,
+    ),
+    Command(
+        "slowlog|len",
+        2,
+        Spec(flags="loading stale", tips="nondeterministic_output request_policy:all_nodes response_policy:agg_sum"),
+        on_session=count_slow,
+        permission="status",
+    ),
+    Command(
+        "slowlog|reset",
+        2,
+        Spec(flags="loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=reset_slow,
+        permission="members",
+    ),
 )
 LATENCY = (
-    Command("latency|doctor", 2, on_session=doctor, permission="status"),
-    Command("latency|graph", 3, on_session=graph, permission="status"),
-    Command("latency|histogram", -2, on_session=histogram, permission="status"),
-    Command("latency|history", 3, on_session=history, permission="status"),
-    Command("latency|latest", 2, on_session=latest, permission="status"),
-    Command("latency|reset", -2, on_session=reset_events, permission="members"),
+    Command(
+        "latency|doctor",
+        2,
+        Spec(
+            flags="noscript loading stale",
+            tips="nondeterministic_output request_policy:all_nodes response_policy:special",
+        ),
+        on_session=doctor,
+        permission="status",
+    ),
+    Command(
+        "latency|graph",
+        3,
+        Spec(
+            flags="noscript loading stale",
+            tips="nondeterministic_output request_policy:all_nodes response_policy:special",
+        ),
+        on_session=graph,
+        permission="status",
+    ),
+    Command(
+        "latency|histogram",
+        -2,
+        Spec(
+            flags="noscript loading stale",
+            tips="nondeterministic_output request_policy:all_nodes response_policy:special",
+        ),
+        on_session=histogram,
+        permission="status",
+    ),
+    Command(
+        "latency|history",
+        3,
+        Spec(
+            flags="noscript loading stale",
+            tips="nondeterministic_output request_policy:all_nodes response_policy:special",
+        ),
+        on_session=history,
+        permission="status",
+    ),
+    Command(
+        "latency|latest",
+        2,
+        Spec(
+            flags="noscript loading stale",
+            tips="nondeterministic_output request_policy:all_nodes response_policy:special",
+        ),
+        on_session=latest,
+        permission="status",
+    ),
+    Command(
+        "latency|reset",
+        -2,
+        Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:agg_sum"),
+        on_session=reset_events,
+        permission="members",
+    ),
 )
 COMMANDS = (
-    Command("slowlog", -2, group=True),
+    Command("slowlog", -2, CONTAINER, group=True),
     *SLOWLOG,
     help_command("slowlog", SLOWLOG, "CONFIG SET slowlog-log-slower-than sets the threshold."),
-    Command("latency", -2, group=True),
+    Command("latency", -2, CONTAINER, group=True),
     *LATENCY,
     help_command("latency", LATENCY, "CONFIG SET latency-monitor-threshold sets the threshold."),
-    Command("monitor", 1, on_session=monitor, permission=PERMISSION, no_multi=True),
+    Command(
+        "monitor", 1, Spec(flags="noscript loading stale"), on_session=monitor, permission=PERMISSION, no_multi=True
+    ),
 )

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 from fastkv._core.redis.client_state import ClientState
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.command_table import Command
@@ -300,4 +301,15 @@ def _section(name: str, fields: Fields) -> str:
     return "".join([f"# {name}\r\n", *(f"{field}:{value}\r\n" for field, value in fields.items())])
 
 
-COMMANDS = (Command("info", -1, on_session=info),)
+COMMANDS = (
+    Command(
+        "info",
+        -1,
+        Spec(
+            flags="loading stale",
+            tips="nondeterministic_output request_policy:all_shards response_policy:special",
+            categories="dangerous",
+        ),
+        on_session=info,
+    ),
+)

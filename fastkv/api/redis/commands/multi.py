@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.declared_slot import declared_slot
 from fastkv._core.redis.errors import CROSS_SLOT, DISCARDED
 from fastkv._core.redis.key_specs import NO_KEYS
@@ -268,10 +269,12 @@ def build_commands(table: Mapping[bytes, Command]) -> list[Command]:
         return await execute(session, table)
 
     commands = (
-        Command("multi", 1, on_session=begin, queueable=False),
-        Command("exec", 1, on_session=run, queueable=False),
-        Command("discard", 1, on_session=discard, queueable=False),
+        Command("multi", 1, Spec(flags="noscript loading stale fast allow_busy"), on_session=begin, queueable=False),
+        Command("exec", 1, Spec(flags="noscript loading stale skip_slowlog"), on_session=run, queueable=False),
+        Command(
+            "discard", 1, Spec(flags="noscript loading stale fast allow_busy"), on_session=discard, queueable=False
+        ),
         with_session("watch", watch)._replace(queueable=False),
-        Command("unwatch", 1, on_session=unwatch),
+        Command("unwatch", 1, Spec(flags="noscript loading stale fast allow_busy"), on_session=unwatch),
     )
     return [command._replace(topic="transactions") for command in commands]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.commands.sentinel import listed_replicas
@@ -106,4 +107,8 @@ def sentinel_info(session: Session) -> dict[str, object]:
     return {"sentinel_masters": 1, "master0": ",".join(f"{field}={value}" for field, value in master.items())}
 
 
-COMMANDS = (Command("role", 1, on_session=role),)
+COMMANDS = (
+    Command(
+        "role", 1, Spec(flags="noscript loading stale fast", categories="admin dangerous"), on_session=role
+    ),
+)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.commands.scripting import LOAD_SCRIPT
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import encode_array, is_flush_mode
@@ -60,9 +61,30 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("script", -2, group=True),
-    Command("script|exists", -3, on_session=exists),
-    Command("script|flush", -2, on_session=flush, permission="members"),
-    Command("script|kill", 2, on_session=kill),
-    Command("script|load", 3, on_session=load),
+    Command("script", -2, Spec(flags="", categories="scripting"), group=True),
+    Command(
+        "script|exists",
+        -3,
+        Spec(flags="noscript", tips="request_policy:all_shards response_policy:agg_logical_and"),
+        on_session=exists,
+    ),
+    Command(
+        "script|flush",
+        -2,
+        Spec(flags="noscript", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=flush,
+        permission="members",
+    ),
+    Command(
+        "script|kill",
+        2,
+        Spec(flags="noscript allow_busy", tips="request_policy:all_shards response_policy:one_succeeded"),
+        on_session=kill,
+    ),
+    Command(
+        "script|load",
+        3,
+        Spec(flags="noscript stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
+        on_session=load,
+    ),
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 
+from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.discovery import cluster_id, redis_address
 from fastkv.api.redis.master import Health, Instance, Master, Topology
@@ -168,14 +169,14 @@ async def fail_over(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("sentinel", -2, group=True),
-    Command("sentinel|ckquorum", 3, on_session=check_quorum),
-    Command("sentinel|failover", 3, on_session=fail_over, permission="members"),
-    Command("sentinel|get-master-addr-by-name", 3, on_session=address),
-    Command("sentinel|master", 3, on_session=master),
-    Command("sentinel|masters", 2, on_session=masters),
-    Command("sentinel|myid", 2, on_session=own_id),
-    Command("sentinel|replicas", 3, on_session=replicas),
-    Command("sentinel|sentinels", 3, on_session=sentinels),
-    Command("sentinel|slaves", 3, on_session=replicas),
+    Command("sentinel", -2, CONTAINER, group=True),
+    Command("sentinel|ckquorum", 3, Spec(flags="admin noscript loading stale"), on_session=check_quorum),
+    Command("sentinel|failover", 3, Spec(flags="noscript loading stale"), on_session=fail_over, permission="members"),
+    Command("sentinel|get-master-addr-by-name", 3, Spec(flags="admin noscript loading stale"), on_session=address),
+    Command("sentinel|master", 3, Spec(flags="admin noscript loading stale"), on_session=master),
+    Command("sentinel|masters", 2, Spec(flags="admin noscript loading stale"), on_session=masters),
+    Command("sentinel|myid", 2, Spec(flags="admin noscript loading stale"), on_session=own_id),
+    Command("sentinel|replicas", 3, Spec(flags="admin noscript loading stale"), on_session=replicas),
+    Command("sentinel|sentinels", 3, Spec(flags="admin noscript loading stale"), on_session=sentinels),
+    Command("sentinel|slaves", 3, Spec(flags="admin noscript loading stale"), on_session=replicas),
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.replies import CommandError, Reply
@@ -50,22 +51,54 @@ async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("debug", -2, on_session=debug),
-    Command("wait", 3, on_session=wait),
-    Command("waitaof", 4, on_session=wait_aof),
-    Command("module", -2, group=True),
-    Command("module|list", 2, on_session=list_modules),
-    unsupported("module|load", -3, NO_MODULES),
-    unsupported("module|loadex", -3, NO_MODULES),
-    unsupported("module|unload", 3, NO_MODULES),
+    Command("debug", -2, Spec(flags="admin noscript loading stale"), on_session=debug),
+    Command(
+        "wait",
+        3,
+        Spec(flags="blocking", tips="request_policy:all_shards response_policy:agg_min", categories="connection"),
+        on_session=wait,
+    ),
+    Command(
+        "waitaof",
+        4,
+        Spec(flags="blocking", tips="request_policy:all_shards response_policy:agg_min", categories="connection"),
+        on_session=wait_aof,
+    ),
+    Command("module", -2, CONTAINER, group=True),
+    Command(
+        "module|list", 2, Spec(flags="admin noscript", tips="nondeterministic_output_order"), on_session=list_modules
+    ),
+    unsupported("module|load", -3, Spec(flags="admin noscript no_async_loading"), NO_MODULES),
+    unsupported("module|loadex", -3, Spec(flags="admin noscript no_async_loading"), NO_MODULES),
+    unsupported("module|unload", 3, Spec(flags="admin noscript no_async_loading"), NO_MODULES),
     # A backup script would take their success to mean that it has a new file to copy (docs/adr/0096).
-    unsupported("bgsave", -1, NO_RDB_FILE),
-    unsupported("lastsave", 1, NO_RDB_FILE),
-    unsupported("save", 1, NO_RDB_FILE),
-    unsupported("bgrewriteaof", 1, "a node compacts its log by itself. Use `fastkv defrag` to shrink its store"),
-    unsupported("failover", -1, "use `fastkv leader transfer`"),
-    unsupported("migrate", -6, "use DUMP and RESTORE, or `fastkv export`"),
-    unsupported("replicaof", 3, NO_REPLICAS),
-    unsupported("slaveof", 3, NO_REPLICAS),
-    unsupported("shutdown", -1, "send the node SIGTERM, or use `fastkv cluster stop` for a local cluster"),
+    unsupported("bgsave", -1, Spec(flags="admin noscript no_async_loading"), NO_RDB_FILE),
+    unsupported(
+        "lastsave",
+        1,
+        Spec(flags="loading stale fast", tips="nondeterministic_output", categories="admin dangerous"),
+        NO_RDB_FILE,
+    ),
+    unsupported("save", 1, Spec(flags="admin noscript no_async_loading no_multi"), NO_RDB_FILE),
+    unsupported(
+        "bgrewriteaof",
+        1,
+        Spec(flags="admin noscript no_async_loading"),
+        "a node compacts its log by itself. Use `fastkv defrag` to shrink its store",
+    ),
+    unsupported("failover", -1, Spec(flags="admin noscript stale"), "use `fastkv leader transfer`"),
+    unsupported(
+        "migrate",
+        -6,
+        Spec(flags="write", tips="nondeterministic_output", categories="keyspace dangerous"),
+        "use DUMP and RESTORE, or `fastkv export`",
+    ),
+    unsupported("replicaof", 3, Spec(flags="admin noscript stale no_async_loading"), NO_REPLICAS),
+    unsupported("slaveof", 3, Spec(flags="admin noscript stale no_async_loading"), NO_REPLICAS),
+    unsupported(
+        "shutdown",
+        -1,
+        Spec(flags="admin noscript loading stale no_multi allow_busy"),
+        "send the node SIGTERM, or use `fastkv cluster stop` for a local cluster",
+    ),
 )

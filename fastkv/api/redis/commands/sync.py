@@ -18,6 +18,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv.api.binary.backup_sender import STALLED_S, BackupServer
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
@@ -161,7 +162,7 @@ async def _relay(session: Session, backups: BackupServer, source: socket.socket)
 
 
 COMMANDS = (
-    Command("psync", -3, on_session=psync, no_multi=True),
-    Command("replconf", -1, on_session=replconf),
-    Command("sync", 1, on_session=sync, no_multi=True, permission="backup"),
+    Command("psync", -3, Spec(flags="admin noscript no_async_loading"), on_session=psync, no_multi=True),
+    Command("replconf", -1, Spec(flags="admin noscript loading stale allow_busy"), on_session=replconf),
+    Command("sync", 1, Spec(flags="noscript no_async_loading"), on_session=sync, no_multi=True, permission="backup"),
 )

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
 
+from fastkv._core.redis.command_spec import Spec
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -160,8 +161,8 @@ async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("client|caching", 3, on_session=caching),
-    Command("client|tracking", -3, on_session=tracking),
-    Command("client|getredir", 2, on_session=get_redirect),
-    Command("client|trackinginfo", 2, on_session=describe),
+    Command("client|caching", 3, Spec(flags="noscript loading stale"), on_session=caching),
+    Command("client|tracking", -3, Spec(flags="noscript loading stale"), on_session=tracking),
+    Command("client|getredir", 2, Spec(flags="noscript loading stale"), on_session=get_redirect),
+    Command("client|trackinginfo", 2, Spec(flags="noscript loading stale"), on_session=describe),
 )

@@ -20,7 +20,9 @@ from fastkv._core.log.command import prefix_end
 from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.client_state import MessageRoute
+from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv._core.redis.glob import literal_prefix
+from fastkv._core.redis.key_specs import ALL_KEYS
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
@@ -313,18 +315,30 @@ async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True),
+    Command("psubscribe", -2, Spec(flags="noscript loading stale"), on_session=psubscribe, while_subscribed=True),
     with_session("publish", publish),
-    Command("pubsub", -2, group=True),
-    Command("pubsub|channels", -2, on_session=channels),
-    Command("pubsub|numpat", 2, on_session=patterns),
-    Command("pubsub|numsub", -2, on_session=numsub),
-    Command("pubsub|shardchannels", -2, on_session=shard_channels),
-    Command("pubsub|shardnumsub", -2, on_session=shard_numsub),
-    Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True),
+    Command("pubsub", -2, CONTAINER, group=True),
+    Command("pubsub|channels", -2, Spec(flags="loading stale"), on_session=channels),
+    Command("pubsub|numpat", 2, Spec(flags="loading stale"), on_session=patterns),
+    Command("pubsub|numsub", -2, Spec(flags="loading stale"), on_session=numsub),
+    Command("pubsub|shardchannels", -2, Spec(flags="loading stale"), on_session=shard_channels),
+    Command("pubsub|shardnumsub", -2, Spec(flags="loading stale"), on_session=shard_numsub),
+    Command("punsubscribe", -1, Spec(flags="noscript loading stale"), on_session=punsubscribe, while_subscribed=True),
     with_session("spublish", spublish),
-    Command("ssubscribe", -2, on_session=ssubscribe, while_subscribed=True),
-    Command("subscribe", -2, on_session=subscribe, while_subscribed=True),
-    Command("sunsubscribe", -1, on_session=sunsubscribe, while_subscribed=True),
-    Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True),
+    Command(
+        "ssubscribe",
+        -2,
+        Spec(ALL_KEYS, "not_key", flags="noscript loading stale"),
+        on_session=ssubscribe,
+        while_subscribed=True,
+    ),
+    Command("subscribe", -2, Spec(flags="noscript loading stale"), on_session=subscribe, while_subscribed=True),
+    Command(
+        "sunsubscribe",
+        -1,
+        Spec(ALL_KEYS, "not_key", flags="noscript loading stale"),
+        on_session=sunsubscribe,
+        while_subscribed=True,
+    ),
+    Command("unsubscribe", -1, Spec(flags="noscript loading stale"), on_session=unsubscribe, while_subscribed=True),
 )

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
+from fastkv._core.redis.command_spec import Subcommands
 from fastkv.api.redis.command_table import with_engine_subcommands
-from fastkv.api.redis.commands import command_flags, key_flags
 from fastkv.api.redis.dispatch import COMMANDS
 from tests.api.redis.real_redis import REDIS_8, RealRedis, installed
 from tests.core.redis.differential import Parsed, parse
@@ -115,12 +115,10 @@ def test_keys_and_their_flags_match_redis(conn, tmp_path, protocol):
     assert {each: conn.raw(each) for each in requests} == real
 
 
-def test_the_tables_name_only_commands():
-    tables = (
-        key_flags.FLAGS, command_flags.FAST, command_flags.NEVER_GROW, command_flags.OTHER_FLAGS,
-        command_flags.OTHER_CATEGORIES, command_flags.POLICIES, command_flags.OUTPUTS,
-    )  # fmt: skip
-    assert {name.encode() for table in tables for name in table} <= DESCRIBED.keys()
+def test_each_spec_of_a_subcommand_is_used():
+    for name, command in COMMANDS.items():
+        if isinstance(command.spec, Subcommands):
+            assert {name + b"|" + word.encode() for word in command.spec.specs} <= DESCRIBED.keys()
 
 
 def test_the_list_can_be_filtered(conn):
