@@ -306,6 +306,7 @@ background_steps() {
     if selected integration; then
         step "build of the previous release" python -m tests.fixtures.checkouts
         step "cython-lint" cython-lint fastkv
+        step "lint and types of the console" scripts/lint-console.sh
         step "branch coverage of Raft" raft_coverage
     fi
     if selected long; then

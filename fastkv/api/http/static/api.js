@@ -10,9 +10,17 @@ const TIMEOUT_MS = 15000;
  * A failed request. `code` is the node's error code and `status` the HTTP status; both are empty without a response.
  */
 export class ApiError extends Error {
+  /**
+   * @param {string} message
+   * @param {number} [status]
+   * @param {string} [code]
+   * @param {ErrorBody} [body]
+   */
   constructor(message, status = 0, code = '', body = {}) {
     super(message);
-    Object.assign(this, { status, code, body });
+    this.status = status;
+    this.code = code;
+    this.body = body;
   }
 
   /** Whether the outcome is unknown, so the write may have been applied. */
@@ -21,17 +29,37 @@ export class ApiError extends Error {
   }
 }
 
-/** Parse a response. A lease ID that may be too large for a Number becomes a string. */
+/**
+ * Convert whatever a read has thrown, so that it can be shown.
+ * @param {unknown} error
+ */
+export function asApiError(error) {
+  if (error instanceof ApiError) return error;
+  return new ApiError(error instanceof Error ? error.message : String(error));
+}
+
+/**
+ * Parse a response. A lease ID that may be too large for a Number becomes a string.
+ * @param {string} text
+ */
 const parse = (text) => JSON.parse(text.replace(/"lease":(\d{16,})/g, '"lease":"$1"'));
 
+/**
+ * @template Body
+ * @param {string} path
+ * @param {RequestInit} [options]
+ * @param {number} [timeoutMs]
+ * @returns {Promise<Reply<Body>>}
+ */
 async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   const signals = [AbortSignal.timeout(timeoutMs), ...(options.signal ? [options.signal] : [])];
   let response;
+  /** @type {(Body & ErrorBody) | null} */
   let body;
   try {
-    const init = { cache: 'no-store', redirect: 'manual', ...options, signal: AbortSignal.any(signals) };
-    response = await fetch(new URL(path, ROOT), init);
-    if (response.status === 304) return { body: null };
+    const signal = AbortSignal.any(signals);
+    response = await fetch(new URL(path, ROOT), { cache: 'no-store', redirect: 'manual', ...options, signal });
+    if (response.status === 304) return { body: /** @type {Body} */ (null) };      // only `get` asks for this
     body = response.type === 'opaqueredirect' ? null : parse(await response.text());
   } catch (error) {
     if (options.signal?.aborted) throw error;
@@ -42,13 +70,38 @@ async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   return { body, etag: response.headers.get('etag') };
 }
 
-/** Fetch GET /cluster/overview. */
-export const overview = async () => (await request('cluster/overview', {}, OVERVIEW_TIMEOUT_MS)).body;
+/**
+ * @template Body
+ * @param {string} path
+ * @param {RequestInit} [options]
+ * @param {number} [timeoutMs]
+ * @returns {Promise<Body>}
+ */
+async function fetchBody(path, options, timeoutMs) {
+  /** @type {Reply<Body>} */
+  const reply = await request(path, options, timeoutMs);
+  return reply.body;
+}
+
+/**
+ * Fetch GET /cluster/overview.
+ * @returns {Promise<Overview>}
+ */
+export const overview = () => fetchBody('cluster/overview', {}, OVERVIEW_TIMEOUT_MS);
 
 /** Fetch the name of the authenticated user, which needs no permission. It is empty without authentication. */
-export const user = async () => (await request('./', {}, OVERVIEW_TIMEOUT_MS)).body.user ?? '';
+export async function user() {
+  /** @type {{user?: string | null}} */
+  const root = await fetchBody('./', {}, OVERVIEW_TIMEOUT_MS);
+  return root.user ?? '';
+}
 
-/** Run a linearizable read, and retry it as a stale read if there is no leader. `isStale` reports which one ran. */
+/**
+ * Run a linearizable read, and retry it as a stale read if there is no leader. `isStale` reports which one ran.
+ * @template Body
+ * @param {(consistency: string) => Promise<Reply<Body>>} read
+ * @returns {Promise<Read<Body>>}
+ */
 async function readWithFallback(read) {
   try {
     return { ...(await read('linearizable')), isStale: false };
@@ -58,58 +111,120 @@ async function readWithFallback(read) {
   }
 }
 
-/** Return a query string. Values may be bytes, and those that are empty, zero or false are omitted. */
-const queryOf = (params) => Object.entries(params).filter(([, value]) => value && value.length !== 0)
-  .map(([name, value]) => `${name}=${value instanceof Uint8Array ? percent(value) : encodeURIComponent(value)}`)
-  .join('&');
+/**
+ * Return a query string. Values may be bytes, and those that are empty, zero or false are omitted.
+ * @param {Query} params
+ */
+function queryOf(params) {
+  const pairs = [];
+  for (const [name, value] of Object.entries(params)) {
+    const text = value instanceof Uint8Array ? percent(value) : encodeURIComponent(value || '');
+    if (text) pairs.push(`${name}=${text}`);
+  }
+  return pairs.join('&');
+}
 
+/**
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {Query} [params]
+ */
 const keyPath = (db, key, params) => `kv/${percent(key)}?${queryOf({ ...params, db })}`;
 
-/** Fetch a part of GET /tree. */
+/**
+ * Fetch a part of GET /tree.
+ * @param {Query} params
+ * @param {AbortSignal} signal
+ * @returns {Promise<Read<TreePart>>}
+ */
 export function tree(params, signal) {
   return readWithFallback((consistency) => request(`tree?${queryOf({ ...params, consistency })}`, { signal }));
 }
 
-/** Fetch a lease and its remaining TTL. */
-export const lease = async (id) => (await request(`lease/${id}`)).body;
+/**
+ * Fetch a lease and its remaining TTL.
+ * @param {LeaseId} id
+ * @returns {Promise<{ttl: number}>}
+ */
+export const lease = (id) => fetchBody(`lease/${id}`);
 
 /**
  * Fetch a key's value, revision, version and ETag; the body is null if it still has `knownEtag`. Throws an ApiError
  * with KEY_NOT_FOUND for a missing key.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {AbortSignal} [signal]
+ * @param {string | null} [knownEtag]
+ * @returns {Promise<Read<Item | null>>}
  */
 export function get(db, key, signal, knownEtag) {
+  /** @type {Record<string, string>} */
   const headers = knownEtag ? { 'If-None-Match': knownEtag } : {};
   return readWithFallback((consistency) => request(keyPath(db, key, { consistency }), { signal, headers }));
 }
 
-/** Fetch a page of a collection's elements. `page` has the query parameters. */
+/**
+ * Fetch a page of a collection's elements. `page` has the query parameters.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {Query} page
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Read<ElementPage>>}
+ */
 export function elements(db, key, page, signal) {
+  /** @param {string} consistency */
   const path = (consistency) => `elements/${percent(key)}?${queryOf({ ...page, db, consistency })}`;
   return readWithFallback((consistency) => request(path(consistency), { signal }));
 }
 
-/** Fetch the consumer groups of a stream. */
-export const groups = async (db, key, signal) => (
-  await request(`groups/${percent(key)}?${queryOf({ db })}`, { signal })).body;
+/**
+ * Fetch the consumer groups of a stream.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<{groups: ConsumerGroup[]}>}
+ */
+export const groups = (db, key, signal) => fetchBody(`groups/${percent(key)}?${queryOf({ db })}`, { signal });
 
-/** Add, replace or remove an element. `edit` has the `type`, and `remove`, `add` or both. */
+/**
+ * Add, replace or remove an element. `edit` has the `type`, and `remove`, `add` or both.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {{type: CollectionType, remove?: CollectionElement, add?: Record<string, string>}} edit
+ */
 export function editElement(db, key, edit) {
   const headers = { 'Content-Type': 'application/json' };
   const body = JSON.stringify(edit);
   return request(`elements/${percent(key)}?${queryOf({ db })}`, { method: 'POST', headers, body });
 }
 
-/** Fetch one part of the sizes of the keys in a range, with the `limit` biggest. */
-export async function usage({ signal, ...params }) {
-  return (await request(`cluster/usage?${queryOf(params)}`, { signal })).body;
+/**
+ * Fetch one part of the sizes of the keys in a range, with the `limit` biggest.
+ * @param {{db: string, prefix: Bytes, start: Bytes, limit: number, signal: AbortSignal}} range
+ * @returns {Promise<UsagePart>}
+ */
+export function usage({ signal, ...params }) {
+  return fetchBody(`cluster/usage?${queryOf(params)}`, { signal });
 }
 
-/** Fetch `hotkeys`, `slowlog` or `clients`. */
-export const report = async (name, signal) => (await request(`cluster/${name}?limit=50`, { signal })).body;
+/**
+ * Fetch `hotkeys`, `slowlog` or `clients`.
+ * @template {keyof Reports} Name
+ * @param {Name} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Reports[Name]>}
+ */
+export const report = (name, signal) => fetchBody(`cluster/${name}?limit=50`, { signal });
 
 /**
  * Store a value if the key still matches `etag`; null requires that the key does not exist. Retries with the same
  * `idempotencyKey` are applied once. `expiryQuery` holds the `ttl` or `lease` parameter.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {Bytes} value
+ * @param {string | null} etag
+ * @param {string} idempotencyKey
+ * @param {Query} expiryQuery
  */
 export function put(db, key, value, etag, idempotencyKey, expiryQuery) {
   // JSON escapes could make a valid value exceed the limit on a request's body, but an empty value must be JSON.
@@ -118,12 +233,22 @@ export function put(db, key, value, etag, idempotencyKey, expiryQuery) {
   return request(keyPath(db, key, expiryQuery), { method: 'PUT', headers, body });
 }
 
-/** Delete a key if it still matches `etag`. */
+/**
+ * Delete a key if it still matches `etag`.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {string | null} etag
+ * @param {string} idempotencyKey
+ */
 export function remove(db, key, etag, idempotencyKey) {
   const headers = { ...condition(etag), 'Idempotency-Key': idempotencyKey };
   return request(keyPath(db, key), { method: 'DELETE', headers });
 }
 
+/**
+ * @param {string | null} etag
+ * @returns {Record<string, string>}
+ */
 const condition = (etag) => (etag === null ? { 'If-None-Match': '*' } : { 'If-Match': etag });
 
 /** Generate a random idempotency key. */

@@ -3,7 +3,7 @@
 import { ApiError, overview, user } from './api.js';
 import { showMembers, showShards } from './cluster.js';
 import { DiagnosisView } from './diagnosis.js';
-import { $, setText } from './dom.js';
+import { $, childrenOf, focusedElement, queryAll, setText } from './dom.js';
 import { History } from './history.js';
 import { KeysView } from './keys.js';
 import { showOverview } from './overview.js';
@@ -20,9 +20,13 @@ const isBrowsing = () => !$('view-keys').hidden && !isPaused && !document.hidden
 const keys = new KeysView(isBrowsing);
 const diagnosis = new DiagnosisView();
 
+/** @type {Overview | null} */
 let view = null;
+/** @type {number | null} */
 let respondedAt = null;
+/** @type {ApiError | null} */
 let failure = null;
+/** @type {string | null} */
 let userName = null;
 let isPaused = false;
 let timer = 0;
@@ -38,7 +42,7 @@ async function poll() {
     respondedAt = performance.now();
     failure = null;
     history.update(view);
-    show();
+    show(view);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     failure = error;
@@ -54,13 +58,15 @@ async function poll() {
   }
 }
 
+/** @param {string} name */
 function showUser(name) {
   userName = name;
   setText($('user'), `Signed in as ${name}`);
   $('user').hidden = !name;
 }
 
-function show() {
+/** @param {Overview} view */
+function show(view) {
   const { health } = view;
   showTitle();
   setText($('where'), `${view.cluster}, served by ${health.node}`);
@@ -75,20 +81,28 @@ function show() {
 
 function showTitle() {
   const { view: name, params } = currentRoute();
-  const parts = [params.key, $(`to-${name}`).firstChild.data, view?.cluster, 'fastkv'];
+  const parts = [params.key, $(`to-${name}`).firstChild?.textContent, view?.cluster, 'fastkv'];
   document.title = `${view && !view.health.leader ? '(no leader) ' : ''}${parts.filter(Boolean).join(' · ')}`;
 }
 
+/** @param {Route} route */
 function showRoute({ view: name, params }) {
   const isEntered = $(`view-${name}`).hidden;
-  for (const link of $('views').children) link.ariaCurrent = link.id === `to-${name}` ? 'page' : null;
-  for (const each of document.querySelectorAll('.view')) each.hidden = each.id !== `view-${name}`;
+  for (const link of childrenOf($('views'))) link.ariaCurrent = link.id === `to-${name}` ? 'page' : null;
+  for (const each of queryAll(document, '.view')) each.hidden = each.id !== `view-${name}`;
   $(`to-${name}`).href = hrefOf(name, params);      // a view reopens as it was left
-  if (document.activeElement.closest('[hidden]')) $(`view-${name}`).focus();
+  if (focusedElement().closest('[hidden]')) $(`view-${name}`).focus();
   for (const dialog of document.querySelectorAll('dialog')) dialog.close();      // it is about the previous key
   showTitle();
-  ({ keys, diagnosis })[name]?.show(params);
+  if (name === 'keys') keys.show(params);
+  if (name === 'diagnosis') diagnosis.show(params);
   if (isEntered && view && isBrowsing()) keys.update(view);
+}
+
+function liveState() {
+  if (isPaused) return 'paused';
+  if (failure) return 'lost';
+  return view ? 'live' : 'waiting';
 }
 
 function showState() {
@@ -99,7 +113,7 @@ function showState() {
     $('user').hidden = true;
   }
   const sinceMs = respondedAt === null ? null : performance.now() - respondedAt;
-  showLive(isPaused ? 'paused' : failure ? 'lost' : view ? 'live' : 'waiting', sinceMs, failure);
+  showLive(liveState(), sinceMs, failure);
   showFailure(view, failure);
 }
 
@@ -113,7 +127,7 @@ document.addEventListener('visibilitychange', () => {
   if (!document.hidden) poll();
 });
 document.addEventListener('keydown', (event) => {
-  const isTyping = event.target.closest?.('input, textarea, dialog');
+  const isTyping = event.target instanceof Element && event.target.closest('input, textarea, dialog');
   if (event.key !== '/' || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
   event.preventDefault();
   location.hash = $('to-keys').hash;

@@ -1,35 +1,45 @@
 // An SVG line chart over time. It is redrawn on resize instead of scaled, so that text keeps its size.
 
-import { el, formatTime, setText, svgEl } from './dom.js';
+import { el, formatTime, required, setText, svgEl } from './dom.js';
 
 const SPAN_MS = 300_000;
 const HEIGHT = 190;
 const EDGE = { top: 10, right: 8, bottom: 24, left: 46 };
 
-/** Round up to 1, 2, 2.5 or 5 times a power of ten. */
+/**
+ * Round up to 1, 2, 2.5 or 5 times a power of ten.
+ * @param {number} rough
+ */
 function niceStep(rough) {
   const power = 10 ** Math.floor(Math.log10(rough));
-  return power * [1, 2, 2.5, 5, 10].find((step) => step * power >= rough * 0.999);
+  return power * ([1, 2, 2.5, 5].find((step) => step * power >= rough * 0.999) ?? 10);
 }
 
 /**
- * A chart in `host`. Each of `series` is `{name, label, tone, dashed, filled, hideIfZero}`, and `format` formats a
- * value. The arrow keys or the pointer select a time; the legend then shows its values instead of the latest ones.
+ * A chart in `host`, whose values `format` formats.
+ * The arrow keys or the pointer select a time; the legend then shows its values instead of the latest ones.
  * `minStep` is the smallest distance between two ticks of the value axis.
  */
 export class Chart {
-  #host;
   #series;
   #format;
   #minStep;
+  /** @type {Sample[]} */
   #samples = [];
   #end = 0;
+  /** @type {number | null} */
   #selected = null;
   #width = 0;
 
+  /**
+   * @param {HTMLElement} host
+   * @param {string} title
+   * @param {Series[]} series
+   * @param {(value: number, isTick?: boolean) => string} format
+   * @param {{minStep?: number}} [options]
+   */
   constructor(host, title, series, format, { minStep = 0.25 } = {}) {
     this.#minStep = minStep;
-    this.#host = host;
     this.#series = series;
     this.#format = format;
     this.moment = el('span', { class: 'moment' });
@@ -49,7 +59,11 @@ export class Chart {
     new ResizeObserver(() => this.#resize()).observe(this.plot);
   }
 
-  /** Show samples up to `end`, a time on the node's clock. */
+  /**
+   * Show samples up to `end`, a time on the node's clock.
+   * @param {Sample[]} samples
+   * @param {number} end
+   */
   show(samples, end) {
     this.#samples = samples;
     this.#end = end;
@@ -57,6 +71,7 @@ export class Chart {
     this.#draw();
   }
 
+  /** @param {number} end */
   static start(end) {
     return end - SPAN_MS;
   }
@@ -67,6 +82,7 @@ export class Chart {
     this.#draw();
   }
 
+  /** @type {Scale} */
   #x = (at) => EDGE.left + ((at - this.#end + SPAN_MS) / SPAN_MS) * (this.#width - EDGE.left - EDGE.right);
 
   #draw() {
@@ -75,14 +91,20 @@ export class Chart {
     const highest = Math.max(...known, 0);
     const step = niceStep(Math.max(highest / 4, this.#minStep));
     const top = step * Math.max(1, Math.ceil(highest / step));
+    /** @type {Scale} */
     const y = (value) => HEIGHT - EDGE.bottom - (value / top) * (HEIGHT - EDGE.top - EDGE.bottom);
-    this.svg.setAttribute('width', this.#width);
+    this.svg.setAttribute('width', `${this.#width}`);
     this.svg.replaceChildren(...this.#grid(top, step, y), ...this.#series.flatMap((one) => this.#line(one, y)),
       ...this.#marker(y));
     this.empty.hidden = this.#samples.some((sample) => this.#series.some((one) => sample[one.name] != null));
     this.#legend();
   }
 
+  /**
+   * @param {number} top
+   * @param {number} step
+   * @param {Scale} y
+   */
   #grid(top, step, y) {
     const right = this.#width - EDGE.right;
     const lines = [];
@@ -101,13 +123,19 @@ export class Chart {
     return lines;
   }
 
+  /**
+   * @param {Series} one
+   * @param {Scale} y
+   */
   #line(one, y) {
+    /** @type {string[][][]} */
     const runs = [[]];
     for (const sample of this.#samples) {
       const value = sample[one.name];
       if (value === null || value === undefined) runs.push([]);
-      else runs.at(-1).push([this.#x(sample.at).toFixed(1), y(value).toFixed(1)]);
+      else required(runs.at(-1)).push([this.#x(sample.at).toFixed(1), y(value).toFixed(1)]);
     }
+    /** @type {SVGElement[]} */
     const shapes = [];
     if (one.hideIfZero && !this.#samples.some((sample) => sample[one.name])) return shapes;
     for (const run of runs.filter((points) => points.length)) {
@@ -115,7 +143,7 @@ export class Chart {
       const [x, height] = run[0];
       if (run.length === 1) shapes.push(svgEl('circle', { class: `dot ${one.tone}`, cx: x, cy: height, r: 1.5 }));
       if (one.filled && run.length > 1) {
-        const area = `${path}L${run.at(-1)[0]} ${y(0)}L${x} ${y(0)}Z`;
+        const area = `${path}L${required(run.at(-1))[0]} ${y(0)}L${x} ${y(0)}Z`;
         shapes.push(svgEl('path', { class: `area ${one.tone}`, d: area }));
       }
       shapes.push(svgEl('path', { class: `line ${one.tone}${one.dashed ? ' dashed' : ''}`, d: path }));
@@ -123,20 +151,24 @@ export class Chart {
     return shapes;
   }
 
+  /** @param {Scale} y */
   #marker(y) {
     const sample = this.#at();
     if (this.#selected === null || !sample) return [];
     const x = this.#x(sample.at);
     const dots = this.#series.filter((one) => sample[one.name] != null);
     return [svgEl('line', { class: 'marker', x1: x, x2: x, y1: EDGE.top, y2: HEIGHT - EDGE.bottom }),
-      ...dots.map((one) => svgEl('circle', { class: `dot ${one.tone}`, cx: x, cy: y(sample[one.name]), r: 3.5 }))];
+      ...dots.map(({ name, tone }) => (
+        svgEl('circle', { class: `dot ${tone}`, cx: x, cy: y(required(sample[name])), r: 3.5 })))];
   }
 
   /** Return the sample shown in the legend: the selected one, or the latest. */
   #at() {
-    if (this.#selected === null) return this.#samples.at(-1);
-    const near = (sample) => Math.abs(sample.at - this.#selected);
-    return this.#samples.reduce((best, sample) => (!best || near(sample) < near(best) ? sample : best), null);
+    const selected = this.#selected;
+    if (selected === null || !this.#samples.length) return this.#samples.at(-1);
+    /** @param {Sample} sample */
+    const near = (sample) => Math.abs(sample.at - selected);
+    return this.#samples.reduce((best, sample) => (near(sample) < near(best) ? sample : best));
   }
 
   #legend() {
@@ -154,29 +186,36 @@ export class Chart {
     return this.#series.map((one, at) => `${one.label} ${this.values[at].textContent}`).join(', ');
   }
 
+  /** @param {number | null} moment */
   #select(moment) {
     this.#selected = moment;
     this.#draw();
   }
 
+  /** @param {number} x */
   #point(x) {
     const inner = this.#width - EDGE.left - EDGE.right;
     this.#select(this.#end - SPAN_MS + (Math.min(Math.max(x - EDGE.left, 0), inner) / inner) * SPAN_MS);
   }
 
+  /** @param {KeyboardEvent} event */
   #key(event) {
+    /** @type {Record<string, number>} */
     const steps = { ArrowLeft: -1, ArrowRight: 1, Home: -Infinity, End: Infinity };
     if (event.key === 'Escape') this.#select(null);
     if (!(event.key in steps) || !this.#samples.length) return;
     event.preventDefault();
-    const now = this.#samples.indexOf(this.#at());
+    const now = this.#samples.indexOf(required(this.#at()));
     const to = Math.min(Math.max(now + steps[event.key], 0), this.#samples.length - 1);
     this.#select(this.#samples[to].at);
     setText(this.liveRegion, `${this.moment.textContent}: ${this.#summary()}`);
   }
 }
 
-/** Create the legend swatch of a series. */
+/**
+ * Create the legend swatch of a series.
+ * @param {Series} one
+ */
 function swatch(one) {
   return svgEl('svg', { class: 'swatch', width: 18, height: 8, 'aria-hidden': 'true' },
     svgEl('line', { class: `line ${one.tone}${one.dashed ? ' dashed' : ''}`, x1: 1, x2: 17, y1: 4, y2: 4 }));

@@ -1,8 +1,12 @@
 // The tables of members and shards.
 
-import { $, UNKNOWN, el, formatInt, formatMs, formatShort, reconcile, setText } from './dom.js';
+import { $, UNKNOWN, el, formatInt, formatMs, formatShort, query, reconcile, required, setText } from './dom.js';
 import { LAG_WARN } from './problems.js';
 
+/**
+ * @param {Overview} view
+ * @param {import('./history.js').History} history
+ */
 export function showMembers(view, history) {
   const leader = view.members.find((member) => member.id === view.health.leader);
   reconcile($('members'), view.members, (member) => member.id, memberRow, (row, member) => {
@@ -10,16 +14,16 @@ export function showMembers(view, history) {
     const isHere = member.id === view.health.node;
     const isLost = member.state === 'Unknown';
     row.className = isLost ? 'lost' : '';
-    cells[0].querySelector('.here').hidden = !isHere;
-    setText(cells[0].querySelector('small'), member.address);
-    const chip = cells[1].firstChild;
+    required(query(cells[0], '.here')).hidden = !isHere;
+    setText(required(query(cells[0], 'small')), member.address);
+    const chip = cells[1].children[0];
     chip.className = `chip ${member.state.toLowerCase()}`;
     const kind = member.role === 'leaving' ? ' (leaving)' : '';
     setText(chip, isLost ? 'Unreachable' : member.state + kind);
     setText(cells[2], isLost ? UNKNOWN : formatInt(member.term));
     const lag = member.lag;
     setText(cells[3], lag === null || lag === undefined ? UNKNOWN : formatInt(lag));
-    cells[3].className = `number${lag > LAG_WARN ? ' bad' : ''}`;
+    cells[3].className = `number${(lag ?? 0) > LAG_WARN ? ' bad' : ''}`;
     setText(cells[4], roundTrip(member, leader));
     setText(cells[5], member.applied_index === null ? UNKNOWN : formatInt(member.applied_index));
     const rates = isLost ? null : history.ratesOf(member.id);
@@ -34,8 +38,10 @@ export function showMembers(view, history) {
   setText($('members-note'), `${counted}${lost ? `, ${lost} unreachable` : ''}; clients of this node: ${clients}`);
 }
 
+/** @param {Member} member */
 function memberRow(member) {
   // ARIA roles are explicit because narrow screens lay the rows out as cards, which drops the implicit table roles.
+  /** @param {string} label */
   const number = (label) => el('td', { role: 'cell', class: 'number', 'data-label': label });
   return el('tr', { role: 'row' },
     el('th', { role: 'rowheader', scope: 'row' }, el('span', { class: 'id' }, member.id),
@@ -44,13 +50,15 @@ function memberRow(member) {
     number('Term'), number('Lag'), number('Round trip'), number('Applied'), number('Reads/s'), number('Writes/s'));
 }
 
-/** Show all shards, each with a link to its own console. */
+/**
+ * Show all shards, each with a link to its own console.
+ * @param {Overview} view
+ */
 export function showShards({ shards, cluster }) {
   $('shards-card').hidden = !shards.length;
   reconcile($('shards'), shards, ({ name }) => name, shardRow, ({ children: cells }, shard) => {
-    const [link, here] = cells[0].children;
-    link.href = consoleOf(shard);
-    here.hidden = shard.name !== cluster;
+    required(cells[0].querySelector('a')).href = consoleOf(shard);
+    required(query(cells[0], '.here')).hidden = shard.name !== cluster;
     setText(cells[1], shard.state);
     cells[1].className = ['unreachable', 'released'].includes(shard.state) ? 'bad' : '';
     setText(cells[2], shard.leader ?? UNKNOWN);
@@ -58,6 +66,7 @@ export function showShards({ shards, cluster }) {
   });
 }
 
+/** @param {Shard} shard */
 function shardRow({ name }) {
   return el('tr', { role: 'row' },
     el('th', { role: 'rowheader', scope: 'row' }, el('a', { class: 'id' }, name),
@@ -65,9 +74,14 @@ function shardRow({ name }) {
     ...['State', 'Leader', 'Slots'].map((label) => el('td', { role: 'cell', 'data-label': label })));
 }
 
+/** @param {Shard} shard */
 export const consoleOf = (shard) => `//${shard.nodes[0]?.http ?? location.host}/console`;
 
-/** Return the shard that has a key, by the hash slots of Redis Cluster. */
+/**
+ * Return the shard that has a key, by the hash slots of Redis Cluster.
+ * @param {Shard[]} shards
+ * @param {Bytes} key
+ */
 export function shardOf(shards, key) {
   const open = key.indexOf(123);
   const close = open < 0 ? -1 : key.indexOf(125, open);
@@ -76,11 +90,16 @@ export function shardOf(shards, key) {
     crc ^= byte << 8;
     for (let bit = 0; bit < 8; bit += 1) crc = ((crc << 1) ^ (crc & 0x8000 ? 0x1021 : 0)) & 0xffff;
   }
+  /** @param {string[]} range */
   const has = ([, first, last = first]) => Number(first) <= crc % 16384 && crc % 16384 <= Number(last);
   return shards.find(({ slots }) => [...slots.matchAll(/(\d+)(?:-(\d+))?/g)].some(has));
 }
 
-/** Format the round-trip time between a member and the leader. */
+/**
+ * Format the round-trip time between a member and the leader.
+ * @param {Member} member
+ * @param {Member | undefined} leader
+ */
 function roundTrip(member, leader) {
   if (leader && member.id === leader.id) return 'leader';
   if (member.state === 'Unknown') return UNKNOWN;

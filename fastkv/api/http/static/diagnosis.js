@@ -2,64 +2,92 @@
 
 import { ApiError, overview, report, usage } from './api.js';
 import { abbreviate, bytesOf, parseKey, showKey, showPrefix } from './bytes.js';
-import { $, el, formatBytes, formatDateTime, formatDuration, formatInt, formatMs, setText, tableOf } from './dom.js';
+import {
+  $, childrenOf, el, formatBytes, formatDateTime, formatDuration, formatInt, formatMs, required, setText, tableOf,
+} from './dom.js';
 import { hrefOf } from './route.js';
+
+/** @typedef {{id: string, db: string, name: Bytes, keys: number, bytes: number}} PrefixRow */
 
 const ROWS = 20;
 const MAX_PREFIXES = 10_000;
 const REQUEST_CHARS = 240;
+/** @param {string} text */
 const shorten = (text) => (text.length > REQUEST_CHARS ? `${text.slice(0, REQUEST_CHARS)}…` : text);
+/** @param {{bytes: number}} item */
 const size = (item) => formatBytes(item.bytes);
+/** @param {number | undefined} count */
 const seconds = (count) => (count === undefined ? '' : formatDuration(1000 * count));
+/**
+ * @template {{bytes: number}} Row
+ * @param {Row[]} items
+ * @param {number} count
+ */
 const largest = (items, count) => items.sort((a, b) => b.bytes - a.bytes).slice(0, count);
+/** @type {Columns<Caller>} */
 const CLIENT = {
   node: (item) => item.node, API: (item) => item.api,
   client: (item) => [item.address, item.user, item.name].filter(Boolean).join('\n'),
 };
-const REPORTS = {
-  slowlog: ['Slow requests', 'entries', 'The slowest recent requests.', {
-    took: (item) => formatMs(item.duration_us / 1000), request, time: (item) => formatDateTime(1000 * item.time),
-    ...CLIENT,
-  }],
-  hotkeys: ['Hot keys', 'keys', 'The keys with the most reads and writes in two seconds.', {
-    db: (item) => item.db, key, 'reads/s': (item) => item.reads_per_s, 'writes/s': (item) => item.writes_per_s,
-  }],
-  usage: ['Space'],
-  clients: ['Clients', 'clients', 'The connections that buffer the most, or were active last.', {
-    ...CLIENT, age: (item) => seconds(item.age_s), idle: (item) => seconds(item.idle_s),
-    buffered: (item) => formatBytes(item.buffered_bytes), command: (item) => item.command,
-  }],
+/** @type {Columns<SlowRequest>} */
+const SLOW_REQUEST = {
+  took: (item) => formatMs(item.duration_us / 1000), request, time: (item) => formatDateTime(1000 * item.time),
+  ...CLIENT,
 };
+/** @type {Columns<HotKey>} */
+const HOT_KEY = {
+  db: (item) => item.db, key, 'reads/s': (item) => item.reads_per_s, 'writes/s': (item) => item.writes_per_s,
+};
+/** @type {Columns<Connection>} */
+const CONNECTION = {
+  ...CLIENT, age: (item) => seconds(item.age_s), idle: (item) => seconds(item.idle_s),
+  buffered: (item) => formatBytes(item.buffered_bytes), command: (item) => item.command,
+};
+/** @type {Record<string, string>} */
+const LABELS = { slowlog: 'Slow requests', hotkeys: 'Hot keys', usage: 'Space', clients: 'Clients' };
 
-/** Link to the value of an item's `key`, or to the keys with its `prefix`. */
+/**
+ * Link to the value of an item's `key`, or to the keys with its `prefix`.
+ * @param {Encoded<'key' | 'prefix'> & {db?: number}} item
+ */
 function key(item) {
   const [name, prefix] = [showKey(bytesOf(item, 'key')), bytesOf(item, 'prefix')];
   const href = hrefOf('keys', { db: item.db, key: name, q: showPrefix(prefix) });
   return el('a', { href }, abbreviate(name || `${showKey(prefix)}…`));
 }
 
-/** Show a slow request, and below it the links to its keys. */
+/**
+ * Show a slow request, and below it the links to its keys.
+ * @param {SlowRequest} entry
+ */
 function request({ words, script, keys = [], db }) {
   return el('div', {}, [shorten(words.join(' ')), script].filter(Boolean).join('\n'),
     el('div', { class: 'links' }, ...keys.map((each) => key({ db, ...each }))));
 }
 
 export class DiagnosisView {
+  /** @type {{name: string, db?: string, prefix: string} | null} */
   #params = null;
+  /** @type {AbortController | null} */
   #loading = null;
 
   constructor() {
-    $('reports').append(...Object.entries(REPORTS).map(([name, [label]]) => (
+    $('reports').append(...Object.entries(LABELS).map(([name, label]) => (
       el('a', { href: hrefOf('diagnosis', { report: name }), 'data-report': name }, label))));
     $('rerun').addEventListener('click', () => this.#run());
   }
 
-  /** Show the report in the address. The last result is kept, so that the user can return to it from a key. */
-  show({ report: name, db, prefix = '' }) {
-    const params = { name: Object.hasOwn(REPORTS, name) ? name : 'slowlog', db, prefix };
+  /**
+   * Show the report in the address. The last result is kept, so that the user can return to it from a key.
+   * @param {RouteParams} params
+   */
+  show({ report: name = '', db, prefix = '' }) {
+    const params = { name: Object.hasOwn(LABELS, name) ? name : 'slowlog', db, prefix };
     if (JSON.stringify(params) === JSON.stringify(this.#params)) return;
     this.#params = params;
-    for (const link of $('reports').children) link.ariaCurrent = link.dataset.report === params.name ? 'true' : null;
+    for (const link of childrenOf($('reports'))) {
+      link.ariaCurrent = link.dataset.report === params.name ? 'true' : null;
+    }
     this.#run();
   }
 
@@ -67,7 +95,7 @@ export class DiagnosisView {
     this.#loading?.abort();
     this.#loading = new AbortController();
     const { signal } = this.#loading;
-    const { name, db, prefix } = this.#params;
+    const { name, db, prefix } = required(this.#params);
     show('Measuring…');
     try {
       if (name !== 'usage') await showReport(name, signal);
@@ -79,11 +107,22 @@ export class DiagnosisView {
   }
 }
 
+/**
+ * @param {string[]} databases
+ * @param {Bytes} prefix
+ * @param {AbortSignal} signal
+ */
 async function showUsage(databases, prefix, signal) {
-  let [prefixes, biggest, count] = [new Map(), [], 0];
+  /** @type {Map<string, PrefixRow>} */
+  let prefixes = new Map();
+  /** @type {(BigKey & {db: number})[]} */
+  let biggest = [];
+  let count = 0;
   signal.throwIfAborted();
   for (const db of databases) {
-    for (let start = prefix; start;) {
+    /** @type {Bytes | null} */
+    let start = prefix;
+    while (start) {
       const part = await usage({ db, prefix, start, limit: ROWS, signal });
       for (const row of part.prefixes) {
         const name = bytesOf(row, 'prefix');
@@ -94,14 +133,17 @@ async function showUsage(databases, prefix, signal) {
       }
       prefixes = new Map(largest([...prefixes.values()], MAX_PREFIXES).map((row) => [row.id, row]));
       biggest = largest([...biggest, ...part.biggest.map((row) => ({ db: Number(db), ...row }))], ROWS);
-      start = (part.next ?? part.next_base64) && bytesOf(part, 'next');
+      start = (part.next ?? part.next_base64) ? bytesOf(part, 'next') : null;
       show(`Measuring… ${formatInt(count)} keys`);
     }
   }
+  /** @param {PrefixRow} row */
   const inside = ({ db, name }) => (name.length === prefix.length ? '(other keys)'
     : el('a', { href: hrefOf('diagnosis', { report: 'usage', db, prefix: showKey(name) }) }, showKey(name)));
+  /** @param {PrefixRow} row */
   const browse = ({ db, name, keys }) => (
     el('a', { href: hrefOf('keys', { db, q: showPrefix(name) }) }, formatInt(keys)));
+  /** @param {{db: string | number}} item */
   const db = (item) => item.db;
   show(`${formatInt(count)} keys${prefix.length ? ` below ${showKey(prefix)}` : ''}. Select a prefix to look inside.`,
     el('div', { class: 'pair' },
@@ -112,14 +154,42 @@ async function showUsage(databases, prefix, signal) {
       }, biggest))));
 }
 
+/**
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
 async function showReport(name, signal) {
-  const [label, field, text, columns] = REPORTS[name];
-  const { [field]: rows, count, missing } = await report(name, signal);
+  if (name === 'slowlog') {
+    const body = await report(name, signal);
+    showRows(LABELS[name], 'The slowest recent requests.', SLOW_REQUEST, body.entries, body);
+  } else if (name === 'hotkeys') {
+    const body = await report(name, signal);
+    showRows(LABELS[name], 'The keys with the most reads and writes in two seconds.', HOT_KEY, body.keys, body);
+  } else if (name === 'clients') {
+    const body = await report(name, signal);
+    const text = 'The connections that buffer the most, or were active last.';
+    showRows(LABELS[name], text, CONNECTION, body.clients, body);
+  }
+}
+
+/**
+ * @template Row
+ * @param {string} label
+ * @param {string} text
+ * @param {Columns<Row>} columns
+ * @param {Row[]} rows
+ * @param {{count?: number, missing: string[]}} body
+ */
+function showRows(label, text, columns, rows, { count = 0, missing }) {
   const notes = [text, `As of ${formatDateTime(Date.now())}.`, !rows.length && 'There are none.',
     count > rows.length && `${rows.length} of ${count}.`, missing.length && `No answer from ${missing.join(', ')}.`];
   show(notes.filter(Boolean).join(' '), ...(rows.length ? [tableOf(label, columns, rows)] : []));
 }
 
+/**
+ * @param {string} note
+ * @param {...HTMLElement} tables
+ */
 function show(note, ...tables) {
   setText($('report-note'), note);
   $('report').replaceChildren(...tables);

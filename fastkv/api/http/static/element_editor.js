@@ -5,17 +5,28 @@
 import { ApiError, editElement } from './api.js';
 import { bytesOf, showKey, toBase64 } from './bytes.js';
 import { BASE64, BytesInput } from './bytes_input.js';
-import { $, el, rescueFocus, setText } from './dom.js';
+import { $, el, focusedElement, required, rescueFocus, setText } from './dom.js';
 
+/** @typedef {'field' | 'member' | 'value' | 'score'} InputName */
+
+/** @type {Record<CollectionType, InputName[]>} */
 const INPUTS = {
   list: ['value'], hash: ['field', 'value'], set: ['member'], zset: ['member', 'score'], stream: ['field', 'value'],
 };
 
-/** Open the dialog for an element as the node has listed it, or for a new one if `item` is undefined. */
+/**
+ * Open the dialog for an element as the node has listed it, or for a new one if `item` is undefined.
+ * @param {string} db
+ * @param {Bytes} key
+ * @param {CollectionType} type
+ * @param {CollectionElement | undefined} item
+ * @param {() => unknown} onWritten
+ */
 export function openEditor(db, key, type, item, onWritten) {
   const isFixed = item && type === 'stream';
   const note = el('p', { class: 'note', role: 'status' },
     isFixed ? `The entry ${item.id} can be removed, but not changed.` : '');
+  /** @param {string} text */
   const showError = (text) => {
     note.classList.add('bad');
     setText(note, text);
@@ -23,13 +34,14 @@ export function openEditor(db, key, type, item, onWritten) {
   const inputs = (isFixed ? [] : INPUTS[type]).map((name) => createInput(name, item, showError));
 
   function save() {
-    const typed = inputs.map(({ name, read }) => [name, read()]);
-    if (typed.some(([, bytes]) => !bytes)) return;
-    send(Object.fromEntries(typed.map(([name, bytes]) => [`${name}_base64`, toBase64(bytes)])));
+    const typed = inputs.map(({ name, read }) => ({ name, bytes: read() }));
+    if (typed.some(({ bytes }) => !bytes)) return;
+    send(Object.fromEntries(typed.map(({ name, bytes }) => [`${name}_base64`, toBase64(required(bytes))])));
   }
 
+  /** @param {Record<string, string>} [add] */
   async function send(add) {
-    const focused = document.activeElement;
+    const focused = focusedElement();
     form.inert = true;
     try {
       await editElement(db, key, { type, remove: item, add });
@@ -44,6 +56,11 @@ export function openEditor(db, key, type, item, onWritten) {
     }
   }
 
+  /**
+   * @param {string} name
+   * @param {() => unknown} click
+   * @param {string} [tone]
+   */
   const button = (name, click, tone) => el('button', { type: 'button', 'data-role': name, class: tone, click }, name);
   const form = el('div', { class: 'editor' },
     el('h3', { class: 'key' }, showKey(key)), ...inputs.flatMap(({ parts }) => parts), note,
@@ -55,12 +72,17 @@ export function openEditor(db, key, type, item, onWritten) {
   $('editor').showModal();
 }
 
-/** Create the `parts` of the form for one cell, and a function to `read` its bytes. */
+/**
+ * Create the `parts` of the form for one cell, and a function to `read` its bytes.
+ * @param {InputName} name
+ * @param {CollectionElement | undefined} item
+ * @param {(text: string) => void} showError
+ */
 function createInput(name, item, showError) {
   const area = el('textarea', { name, rows: name === 'value' ? 4 : 1, spellcheck: 'false' });
   const label = el('label', {}, name, area);
   if (name === 'score') {
-    area.value = item?.score ?? '';
+    area.value = `${item?.score ?? ''}`;
     return { name, parts: [label], read: () => new TextEncoder().encode(area.value.trim()) };
   }
   const input = new BytesInput(area, bytesOf(item ?? {}, name), BASE64, showError);

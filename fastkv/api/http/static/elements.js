@@ -1,21 +1,28 @@
 // The elements of a Redis collection, as a table with one page at a time.
 
-import { elements, groups } from './api.js';
+import { asApiError, elements, groups } from './api.js';
 import { bytesOf, isVisible, showKey, startOfText, textOf } from './bytes.js';
-import { el, formatBytes, formatDateTime, formatDuration, formatInt, plural, tableOf } from './dom.js';
+import {
+  el, focusedElement, formatBytes, formatDateTime, formatDuration, formatInt, plural, query, queryAll, required,
+  tableOf,
+} from './dom.js';
 import { openEditor } from './element_editor.js';
 import { formatJson } from './json.js';
 import { navigate } from './route.js';
+
+/** @typedef {ElementPage & {groups?: ConsumerGroup[]}} Page */
 
 const PAGE_ELEMENTS = 50;
 const SHOWN_BYTES = 1024;
 const JSON_BYTES = 16_384;
 const SHOWN_FIELDS = 20;
+/** @type {Record<CollectionType, Column[]>} */
 const COLUMNS = {
   list: ['position', 'value'], hash: ['field', 'value'], set: ['member'], zset: ['position', 'member', 'score'],
   stream: ['id', 'fields'],
 };
 // For the types that have an order: the names of their ends, and of a position.
+/** @type {Partial<Record<CollectionType, string[]>>} */
 const ORDERS = {
   list: ['Head', 'Tail', 'index'], zset: ['Lowest', 'Highest', 'rank'], stream: ['Oldest', 'Newest', 'ID'],
 };
@@ -23,20 +30,35 @@ const ORDERS = {
 let formatsJson = true;
 
 export class ElementTable {
+  /** @type {(page: Query, signal?: AbortSignal) => Promise<Page>} */
   #read;
+  /** @type {(item?: CollectionElement) => void} */
   #edit;
-  #position;
+  /** @type {Position} */
+  #position = {};
   #cursors = [''];
+  /** @type {Page | null} */
   #page = null;
-  /** The value of `#cursors` for which `#page` was read. */
+  /**
+   * The value of `#cursors` for which `#page` was read.
+   * @type {string[] | null}
+   */
   #pageCursors = null;
   #error = '';
+  /** @type {AbortController | null} */
   #loading = null;
   #onChange;
   #drawn = '';
   #tables = el('div', { class: 'tables' });
 
-  /** `onChange` is called when the user has turned to another page, or has changed an element. */
+  /**
+   * `onChange` is called when the user has turned to another page, or has changed an element.
+   * @param {string} db
+   * @param {Bytes} key
+   * @param {CollectionType} type
+   * @param {Position} position
+   * @param {() => void} onChange
+   */
   constructor(db, key, type, position, onChange) {
     this.type = type;
     this.#read = async (page, signal) => {
@@ -56,15 +78,19 @@ export class ElementTable {
     const { signal } = this.#loading;
     this.#cursors = cursors;
     try {
-      [this.#page, this.#error] = [await this.#read({ ...this.#position, cursor: cursors.at(-1) }, signal), ''];
+      this.#page = await this.#read({ ...this.#position, cursor: cursors.at(-1) }, signal);
+      this.#error = '';
       this.#pageCursors = cursors;
     } catch (error) {
-      if (!signal.aborted) [this.#page, this.#error] = [null, error.message];
+      if (!signal.aborted) this.#fail(error);
     }
     return !signal.aborted;
   }
 
-  /** Show the first page from a position. */
+  /**
+   * Show the first page from a position.
+   * @param {Position} position
+   */
   async seek(position) {
     this.#setPosition(position);
     await this.#turn(['']);
@@ -79,46 +105,67 @@ export class ElementTable {
     return [this.type, ...(this.#page ? [plural(this.#page.length, 'element')] : [])];
   }
 
-  /** Update the controls and the tables. With `writes`, elements can be edited. */
+  /**
+   * Update the controls and the tables. With `writes`, elements can be edited.
+   * @param {boolean} writes
+   */
   draw(writes) {
     const hasJumped = this.#position.start && this.#page?.elements.length;
-    this.#control('Previous').ariaDisabled = this.#cursors.length < 2 && !hasJumped;
-    this.#control('Next').ariaDisabled = !this.#page?.cursor;
-    this.#control('JSON').ariaPressed = formatsJson;
+    this.#control('Previous').ariaDisabled = String(this.#cursors.length < 2 && !hasJumped);
+    this.#control('Next').ariaDisabled = String(!this.#page?.cursor);
+    this.#control('JSON').ariaPressed = String(formatsJson);
     this.#control('Add').hidden = !writes;
-    const focusable = () => [...this.#tables.querySelectorAll('[tabindex], button')];
-    const focused = focusable().indexOf(document.activeElement);
+    const focusable = () => queryAll(this.#tables, '[tabindex], button');
+    const focused = focusable().indexOf(focusedElement());
     const content = JSON.stringify([this.#page?.elements, this.#error, writes, formatsJson]);
     const [table, ...others] = this.#tables.children;
     for (const other of others) other.remove();
     if (content !== this.#drawn) {
       const scrolled = table?.scrollTop ?? 0;
       this.#tables.replaceChildren(this.#table(writes));
-      this.#tables.firstChild.scrollTo(0, scrolled);
+      this.#tables.children[0].scrollTo(0, scrolled);
       this.#drawn = content;
     }
-    this.#tables.append(...this.#groupTables().filter(Boolean));
+    this.#tables.append(...this.#groupTables().filter((each) => each !== null));
     focusable()[focused]?.focus({ preventScroll: true });
   }
 
-  #control(name) {
-    return this.root.querySelector(`[data-role=${name}]`);
+  /** @param {unknown} error */
+  #fail(error) {
+    this.#page = null;
+    this.#error = asApiError(error).message;
   }
 
+  /** @param {string} name */
+  #control(name) {
+    return required(query(this.root, `[data-role=${name}]`));
+  }
+
+  /** @param {Position} position */
   #setPosition(position) {
     const ends = ORDERS[this.type]?.slice(0, 2);
     this.#position = ends ? position : {};
     if (!ends) return;
-    this.#control('jump').value = position.start;
-    for (const [at, name] of ends.entries()) this.#control(name).ariaPressed = Boolean(at) === position.reverse;
+    required(this.root.querySelector('input')).value = position.start ?? '';
+    for (const [at, name] of ends.entries()) this.#control(name).ariaPressed = String(Boolean(at) === position.reverse);
   }
 
+  /** @returns {HTMLElement} */
   #createControls() {
     // Not `disabled`, which would drop the focus on the last page.
+    /**
+     * @param {string} name
+     * @param {() => unknown} act
+     */
     const button = (name, act) => el('button', {
       type: 'button', 'data-role': name, click: ({ target }) => target.ariaDisabled !== 'true' && act(),
     }, name);
+    /**
+     * @param {string} label
+     * @param {...HTMLElement} buttons
+     */
     const group = (label, ...buttons) => el('div', { class: 'choice', role: 'group', 'aria-label': label }, ...buttons);
+    /** @param {LinkParams} changes */
     const go = (changes) => {
       navigate(changes);
       if (this.#cursors.length > 1) this.#turn(['']);      // the address was the same
@@ -140,36 +187,42 @@ export class ElementTable {
       button('Add', () => this.#edit()));
   }
 
+  /** @param {string[]} cursors */
   async #turn(cursors) {
     if (!await this.load(cursors)) return;
     this.#onChange();
-    this.#tables.firstChild?.scrollTo(0, 0);
+    this.#tables.firstElementChild?.scrollTo(0, 0);
   }
 
   async #next() {
-    if (this.#pageCursors === this.#cursors) await this.#turn([...this.#cursors, this.#page.cursor]);
+    const cursor = this.#page?.cursor;
+    if (cursor && this.#pageCursors === this.#cursors) await this.#turn([...this.#cursors, cursor]);
   }
 
   /** Turn back. Before the target of a jump there is no cursor, so read in the other direction to find the start. */
   async #previous() {
     if (this.#cursors.length > 1) return this.#turn(this.#cursors.slice(0, -1));
+    /** @param {CollectionElement | undefined} item */
     const startOf = (item) => `${item?.id ?? item?.position ?? ''}`;
-    const start = startOf(this.#page.elements[0]);
+    const start = startOf(required(this.#page).elements[0]);
     try {
       const before = await this.#read({ start, reverse: !this.#position.reverse, limit: PAGE_ELEMENTS + 1 });
       const isShown = this.root.checkVisibility() && !this.root.closest('[inert]');
       return isShown && navigate({ at: before.cursor ? startOf(before.elements.at(-1)) : '' });
     } catch (error) {
-      [this.#page, this.#error] = [null, error.message];
+      this.#fail(error);
       return this.#onChange();
     }
   }
 
+  /** @param {boolean} writes */
   #table(writes) {
     if (!this.#page?.elements.length) {
       return el('p', { class: `nothing ${this.#error && 'bad'}` }, this.#error || 'This page has no elements.');
     }
+    /** @type {Columns<CollectionElement>} */
     const columns = Object.fromEntries(COLUMNS[this.#page.type].map((name) => [name, (item) => cell(item, name)]));
+    /** @param {CollectionElement} item */
     const edit = (item) => el('button', { type: 'button', class: 'link', click: () => this.#edit(item) }, 'Edit');
     return tableOf('Elements', writes ? { ...columns, edit } : columns, this.#page.elements, { 'data-role': 'table' });
   }
@@ -178,32 +231,46 @@ export class ElementTable {
   #groupTables() {
     const shown = this.#page?.groups ?? [];
     const pending = shown.flatMap((each) => each.oldest_pending.map((entry) => ({ ...each, ...entry })));
-    const group = (item) => cell(item, 'name');
+    /** @param {ConsumerGroup} item */
+    const group = (item) => formatCell(bytesOf(item, 'name'));
     return [
-      shown.length && tableOf('Consumer groups', {
+      !shown.length ? null : tableOf('Consumer groups', {
         group, consumers: (item) => item.consumers, lag: (item) => (item.lag === null ? '?' : formatInt(item.lag)),
         pending: (item) => formatInt(item.pending), delivered: (item) => item.last_delivered_id,
       }, shown, { 'data-role': 'groups' }),
-      pending.length && tableOf('Oldest pending entries', {
-        'oldest pending': (item) => item.id, group, consumer: (item) => cell(item, 'consumer'),
+      !pending.length ? null : tableOf('Oldest pending entries', {
+        'oldest pending': (item) => item.id, group, consumer: (item) => formatCell(bytesOf(item, 'consumer')),
         idle: (item) => formatDuration(item.idle_ms), deliveries: (item) => item.deliveries,
       }, pending, { 'data-role': 'pending' }),
     ];
   }
 }
 
-/** Format one column of an element: as JSON, as it is, or marked and with the escapes of keys. */
+/**
+ * Format one column of an element.
+ * @param {CollectionElement} item
+ * @param {Column} name
+ * @returns {HTMLElement | string}
+ */
 function cell(item, name) {
-  if (name === 'id' && /^\d{13}-/.test(item.id)) {
+  if (name === 'id' && item.id && /^\d{13}-/.test(item.id)) {
     return el('span', {}, item.id, el('small', {}, formatDateTime(parseInt(item.id, 10))));
   }
-  if (['position', 'score', 'id'].includes(name)) return String(item[name]);
+  if (name === 'position' || name === 'score' || name === 'id') return String(item[name]);
   if (name === 'fields') {
-    const lines = item.fields.slice(0, SHOWN_FIELDS).map((pair) => [cell(pair, 'field'), ': ', cell(pair, 'value')]);
-    if (item.fields.length > SHOWN_FIELDS) lines.push([`… (${formatInt(item.fields.length)} fields)`]);
+    const fields = required(item.fields);
+    const lines = fields.slice(0, SHOWN_FIELDS).map((pair) => [cell(pair, 'field'), ': ', cell(pair, 'value')]);
+    if (fields.length > SHOWN_FIELDS) lines.push([`… (${formatInt(fields.length)} fields)`]);
     return el('span', {}, ...lines.flatMap((line) => ['\n', ...line]).slice(1));
   }
-  const bytes = bytesOf(item, name);
+  return formatCell(bytesOf(item, name));
+}
+
+/**
+ * Format bytes as JSON, as they are, or marked and with the escapes of keys.
+ * @param {Bytes} bytes
+ */
+function formatCell(bytes) {
   const json = formatsJson && bytes.length <= JSON_BYTES && formatJson(bytes);
   if (json) return json;
   const shown = startOfText(bytes, SHOWN_BYTES);

@@ -5,8 +5,14 @@ const RATE_MS = 2500;
 const LATENCY_MS = 5000;
 const WINDOW_MS = 8000;
 const GAP_MS = 5000;
+const RATES = /** @type {const} */ (['reads', 'writes', 'failed']);
 
-/** Return the `q` quantile of a histogram, interpolated within its bucket, or null if the histogram is empty. */
+/**
+ * Return the `q` quantile of a histogram, interpolated within its bucket, or null if the histogram is empty.
+ * @param {number[]} bounds
+ * @param {number[]} counts
+ * @param {number} q
+ */
 export function quantile(bounds, counts, q) {
   const total = counts.reduce((sum, count) => sum + count, 0);
   if (!total) return null;
@@ -22,17 +28,33 @@ export function quantile(bounds, counts, q) {
   return bounds.at(-1);
 }
 
+/** @param {number[]} counts */
 const sum = (counts) => counts.reduce((total, count) => total + count, 0);
+/**
+ * @param {number[]} later
+ * @param {number[]} earlier
+ */
 const minus = (later, earlier) => later.map((count, at) => count - earlier[at]);
+/**
+ * @param {number[] | null} one
+ * @param {number[]} other
+ */
 const plus = (one, other) => (one ? one.map((count, at) => count + other[at]) : other);
 // The buckets lack the requests that are not timed. Release 0.4 times all of them, and reports no counts.
+/** @param {Load} load */
 const readCount = (load) => load.read_count ?? sum(load.reads);
+/** @param {Load} load */
 const writeCount = (load) => load.write_count ?? sum(load.writes);
 
 /** Recent readings of one member's counters. */
 class Counters {
+  /** @type {{at: number, load: Load}[]} */
   readings = [];
 
+  /**
+   * @param {number} at
+   * @param {Load | null} load
+   */
   update(at, load) {
     const last = this.readings.at(-1);
     if (last && at <= last.at) return;
@@ -47,7 +69,10 @@ class Counters {
     while (this.readings[0].at < at - WINDOW_MS) this.readings.shift();
   }
 
-  /** Return the counter increases of roughly the last `ms`, or null if there are too few readings. */
+  /**
+   * Return the counter increases of roughly the last `ms`, or null if there are too few readings.
+   * @param {number} ms
+   */
   since(ms) {
     const last = this.readings.at(-1);
     if (!last) return null;
@@ -66,6 +91,7 @@ class Counters {
   get rates() {
     const counted = this.since(RATE_MS);
     if (!counted) return null;
+    /** @param {number} count */
     const each = (count) => Math.max(0, count) / counted.seconds;
     return { reads: each(counted.readCount), writes: each(counted.writeCount), failed: each(counted.failed) };
   }
@@ -73,27 +99,32 @@ class Counters {
 
 /** The samples of the last 15 minutes, one per poll. */
 export class History {
+  /** @type {Sample[]} */
   samples = [];
+  /** @type {Map<string, Counters>} */
   #members = new Map();
 
+  /** @param {Overview} view */
   update(view) {
+    /** @type {Sample} */
     const sample = { at: view.now_ms, reads: null, writes: null, failed: null };
     let reads = null;
     let writes = null;
     for (const member of view.members) {
-      if (!this.#members.has(member.id)) this.#members.set(member.id, new Counters());
-      const counters = this.#members.get(member.id);
+      const counters = this.#members.get(member.id) ?? new Counters();
+      this.#members.set(member.id, counters);
       counters.update(member.counted_at_ms ?? view.now_ms, member.load);
       const rates = counters.rates;
-      for (const name of rates ? ['reads', 'writes', 'failed'] : []) sample[name] = (sample[name] ?? 0) + rates[name];
+      if (rates) for (const name of RATES) sample[name] = (sample[name] ?? 0) + rates[name];
       const recent = counters.since(LATENCY_MS);
-      if (recent) [reads, writes] = [plus(reads, recent.reads), plus(writes, recent.writes)];
+      if (!recent) continue;
+      reads = plus(reads, recent.reads);
+      writes = plus(writes, recent.writes);
     }
-    for (const [name, counts] of [['read', reads], ['write', writes]]) {
-      for (const percent of [50, 99]) {
-        sample[`${name}${percent}`] = counts && quantile(view.bounds_ms, counts, percent / 100);
-      }
-    }
+    sample.read50 = reads && quantile(view.bounds_ms, reads, 0.5);
+    sample.read99 = reads && quantile(view.bounds_ms, reads, 0.99);
+    sample.write50 = writes && quantile(view.bounds_ms, writes, 0.5);
+    sample.write99 = writes && quantile(view.bounds_ms, writes, 0.99);
     if (this.latest && sample.at <= this.latest.at) this.samples = [];      // the clock was set back
     this.samples.push(sample);
     if (this.samples.length > SAMPLES) this.samples.shift();
@@ -103,16 +134,22 @@ export class History {
     return this.samples.at(-1);
   }
 
+  /** @param {string} id */
   ratesOf(id) {
     return this.#members.get(id)?.rates ?? null;
   }
 
-  /** Return the samples from `start`. An empty sample marks each gap in polling. */
+  /**
+   * Return the samples from `start`. An empty sample marks each gap in polling.
+   * @param {number} start
+   */
   from(start) {
+    /** @type {Sample[]} */
     const shown = [];
     for (const sample of this.samples) {
       if (sample.at < start) continue;
-      if (shown.length && sample.at - shown.at(-1).at > GAP_MS) shown.push({ at: sample.at - 1 });
+      const previous = shown.at(-1);
+      if (previous && sample.at - previous.at > GAP_MS) shown.push({ at: sample.at - 1 });
       shown.push(sample);
     }
     return shown;

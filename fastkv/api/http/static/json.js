@@ -6,9 +6,13 @@ const MAX_DEPTH = 16;
 const TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g;
 const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 
-const escapeUnits = (char) => char.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
+/** @param {string} char */
+const escapeUnits = (char) => char.replace(/./gs, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
 
-/** Return an object or an array with indentation, or null if the bytes are anything else. */
+/**
+ * Return an object or an array with indentation, or null if the bytes are anything else.
+ * @param {Bytes} bytes
+ */
 export function formatJson(bytes) {
   const text = textOf(bytes) ?? '';
   if (!/^\s*[{[]/.test(text)) return null;
@@ -18,7 +22,11 @@ export function formatJson(bytes) {
     return null;
   }
   let depth = 0;
-  const newline = (step) => `\n${'  '.repeat(Math.min(depth += step, MAX_DEPTH))}`;
+  /** @param {number} step */
+  const newline = (step) => {
+    depth += step;
+    return `\n${'  '.repeat(Math.min(depth, MAX_DEPTH))}`;
+  };
   return text.replace(TOKEN, (token) => {
     if (token === '{' || token === '[') return token + newline(1);
     if (token === '}' || token === ']') return newline(-1) + token;

@@ -4,6 +4,7 @@
 
 import { ApiError, tree } from './api.js';
 import { bytesOf, compare, startsWith, toBase64 } from './bytes.js';
+import { required } from './dom.js';
 
 const PAGE = 100;
 const MAX_LIMIT = 1000;
@@ -21,6 +22,7 @@ const MARKED_MS = 4000;
 class Pace {
   #readyAt = 0;
 
+  /** @param {number} share */
   constructor(share) {
     this.share = share;
   }
@@ -30,6 +32,7 @@ class Pace {
     return performance.now() + burstMs * this.share >= this.#readyAt;
   }
 
+  /** @param {() => Promise<void>} work */
   async run(work) {
     const began = performance.now();
     await work();
@@ -37,11 +40,22 @@ class Pace {
   }
 }
 
-class Key {
+export class Key {
+  type = '';
+  length = 0;
+  revision = 0;
+  /** @type {LeaseId | undefined} */
+  lease;
+  /** @type {number | null} */
+  expiresAt = null;
   /** `deleted` or `expired` while a key that no longer exists is still shown. */
   gone = '';
   markedUntil = 0;
 
+  /**
+   * @param {TreeKey} item
+   * @param {Folder} parent
+   */
   constructor(item, parent) {
     this.bytes = this.first = bytesOf(item, 'key');
     this.id = `key ${toBase64(this.bytes)}`;
@@ -52,12 +66,22 @@ class Key {
     return this.gone ? 0 : 1;
   }
 
+  /**
+   * @param {TreeKey} item
+   * @param {number} now
+   * @param {boolean} isRefresh
+   */
   update({ type, length, revision, ttl, lease }, now, isRefresh) {
     if (isRefresh && revision !== this.revision) this.markedUntil = now + MARKED_MS;
-    Object.assign(this, { type, length, revision, lease, gone: '' });
+    this.type = type;
+    this.length = length;
+    this.revision = revision;
+    this.lease = lease;
+    this.gone = '';
     this.expiresAt = ttl === undefined ? null : now + 1000 * ttl;
   }
 
+  /** @param {number} now */
   remove(now) {
     if (this.gone) return;
     this.gone = this.expiresAt !== null && this.expiresAt <= now ? 'expired' : 'deleted';
@@ -66,11 +90,21 @@ class Key {
 }
 
 export class Folder {
+  /** @type {(Key | Folder)[]} */
   entries = [];
+  /**
+   * The entries as the node has listed them.
+   * @type {TreeItem[]}
+   */
+  items = [];
   isOpen = false;
   pages = 1;
-  /** Where the entries continue, or null. */
+  /**
+   * Where the entries continue, or null.
+   * @type {Bytes | null}
+   */
   next = null;
+  /** @type {(AbortController & {isRefresh: boolean}) | null} */
   loading = null;
   error = '';
   /** Whether the node has refused the pattern, perhaps after a long search that is not worth repeating. */
@@ -81,30 +115,47 @@ export class Folder {
   isCountOld = false;
   countedAt = 0;
 
+  /**
+   * @param {Bytes} bytes
+   * @param {boolean} numbered
+   * @param {Folder | null} parent
+   */
   constructor(bytes, numbered, parent) {
-    Object.assign(this, { bytes, numbered, parent });
+    this.bytes = bytes;
+    this.numbered = numbered;
+    this.parent = parent;
     this.first = numbered ? Uint8Array.of(...bytes, 48) : bytes;
     this.id = `${numbered ? 'numbered' : 'folder'} ${toBase64(bytes)}`;
   }
 
-  /** The number of leading bytes that the names of its entries omit. */
+  /**
+   * The number of leading bytes that the names of its entries omit.
+   * @returns {number}
+   */
   get omitted() {
     if (!this.parent) return 0;
     return this.numbered ? this.parent.omitted : this.bytes.length;
   }
 
+  /** @param {Bytes} key */
   contains(key) {
     const following = key[this.bytes.length];
     return startsWith(key, this.bytes) && (!this.numbered || (following >= 48 && following <= 57));
   }
 
+  /** @param {TreeFolder} item */
   update({ count, more }) {
     this.isCountOld = more;
     if (!more) this.countedAt = 0;
     if (!more || count >= this.count) [this.count, this.hasMore] = [count, more];
   }
 
-  /** Replace the entries, but keep the state of those that remain. */
+  /**
+   * Replace the entries, but keep the state of those that remain.
+   * @param {TreeItem[]} items
+   * @param {Bytes | null} next
+   * @param {boolean} isRefresh
+   */
   replace(items, next, isRefresh) {
     const now = performance.now();
     const known = new Map(this.entries.map((entry) => [entry.id, entry]));
@@ -112,15 +163,21 @@ export class Folder {
       const found = item.type ? new Key(item, this) : new Folder(bytesOf(item, 'prefix'), item.numbered, this);
       const entry = known.get(found.id) ?? found;
       known.delete(entry.id);
-      entry.update(item, now, isRefresh);
+      if (entry instanceof Key && item.type) entry.update(item, now, isRefresh);
+      if (entry instanceof Folder && !item.type) entry.update(item);
       return entry;
     });
-    const isElsewhere = ({ bytes }) => (next && compare(bytes, next) >= 0) || entries.some((e) => e.contains?.(bytes));
-    const gone = [...known.values()].filter((entry) => isRefresh && entry instanceof Key && !isElsewhere(entry));
+    const folders = entries.filter((entry) => entry instanceof Folder);
+    /** @param {Key} key */
+    const isElsewhere = ({ bytes }) => (next && compare(bytes, next) >= 0) || folders.some((f) => f.contains(bytes));
+    const unlisted = [...known.values()].filter((entry) => entry instanceof Key);
+    const gone = unlisted.filter((key) => isRefresh && !isElsewhere(key));
     for (const key of gone) key.remove(now);
     this.entries = [...entries, ...gone.filter((key) => key.markedUntil > now)];
     this.entries.sort((a, b) => compare(a.first, b.first));
-    Object.assign(this, { items, next, error: '' });
+    this.items = items;
+    this.next = next;
+    this.error = '';
   }
 }
 
@@ -136,9 +193,16 @@ export class KeyTree {
   #counts = new Pace(COUNT_SHARE);
   #isCounting = false;
 
-  /** `query` has `db`, `prefix`, `match` and `type`. Nothing is counted unless `isActive()`. */
+  /**
+   * `query` has `db`, `prefix`, `match` and `type`. Nothing is counted unless `isActive()`.
+   * @param {{db: string, prefix: Bytes, match: Bytes | null, type: string}} query
+   * @param {() => boolean} isActive
+   * @param {() => void} onChange
+   */
   constructor({ prefix, ...query }, isActive, onChange) {
-    [this.#query, this.#isActive, this.#onChange] = [query, isActive, onChange];
+    this.#query = query;
+    this.#isActive = isActive;
+    this.#onChange = onChange;
     this.root = new Folder(prefix, false, null);
   }
 
@@ -147,25 +211,39 @@ export class KeyTree {
     this.#closed.abort();
   }
 
-  /** Open a folder, and below it a folder that is the only entry or contains the key `wanted`. */
+  /**
+   * Open a folder, and below it a folder that is the only entry or contains the key `wanted`.
+   * @param {Folder} folder
+   * @param {Bytes | null} [wanted]
+   * @param {number} [levels]
+   * @returns {Promise<void>}
+   */
   async open(folder, wanted = null, levels = OPENED_LEVELS) {
     if (!folder.isOpen) {
       folder.isOpen = true;
       await this.#load(folder);
     }
     const { entries, next } = folder;
-    const inner = entries.length === 1 && !next ? entries[0] : wanted && entries.find((e) => e.contains?.(wanted));
+    const isOnly = entries.length === 1 && !next;
+    const inner = isOnly ? entries[0] : wanted && entries.find((e) => e instanceof Folder && e.contains(wanted));
     if (inner instanceof Folder && folder.isOpen && levels) await this.open(inner, wanted, levels - 1);
     else this.count();
   }
 
+  /** @param {Folder} folder */
   collapse(folder) {
     folder.loading?.abort();
-    Object.assign(folder, { isOpen: false, entries: [], pages: 1, next: null });
+    folder.isOpen = false;
+    folder.entries = [];
+    folder.pages = 1;
+    folder.next = null;
     this.#onChange();
   }
 
-  /** Read another page of a folder. */
+  /**
+   * Read another page of a folder.
+   * @param {Folder} folder
+   */
   async more(folder) {
     folder.pages += 1;
     await this.#load(folder, { items: folder.items, start: folder.next });
@@ -208,31 +286,48 @@ export class KeyTree {
     }
   }
 
+  /** @param {Folder} folder */
   async #countKeys(folder) {
-    let [count, start] = [0, folder.first];
+    let count = 0;
+    /** @type {Bytes | null} */
+    let start = folder.first;
     for (let left = COUNT_REQUESTS; start && left; left -= 1) {
       const part = await this.#read(folder, { start, count: true }, this.#closed.signal);
-      [count, start] = [count + part.count, part.next];
+      count += required(part.count);
+      start = part.next;
       if (!start || count > folder.count) [folder.count, folder.hasMore] = [count, Boolean(start)];
       this.#onChange();
     }
     [folder.countedAt, folder.isCountOld] = [performance.now(), false];
   }
 
+  /**
+   * @param {Folder} [folder]
+   * @returns {Folder[]}
+   */
   #folders(folder = this.root) {
     return [folder, ...folder.entries.filter((entry) => entry instanceof Folder).flatMap((e) => this.#folders(e))];
   }
 
+  /**
+   * @param {Folder} folder
+   * @param {Query} options
+   * @param {AbortSignal} signal
+   */
   async #read(folder, options, signal) {
     const { bytes: prefix, numbered } = folder;
     const { body, isStale } = await tree({ ...this.#query, prefix, numbered, ...options }, signal).catch((error) => {
-      folder.isRejected = error.status === 400;
+      folder.isRejected = error instanceof ApiError && error.status === 400;
       throw error;
     });
     [this.isStale, this.shard] = [isStale, body.shard ?? ''];
     return { ...body, next: (body.next ?? body.next_base64) ? bytesOf(body, 'next') : null };
   }
 
+  /**
+   * @param {Folder} folder
+   * @param {{items?: TreeItem[], start?: Bytes | null, isRefresh?: boolean}} [options]
+   */
   async #load(folder, { items = [], start = folder.first, isRefresh = false } = {}) {
     folder.loading?.abort();
     const loading = Object.assign(new AbortController(), { isRefresh });
@@ -243,7 +338,8 @@ export class KeyTree {
       for (let left = SEARCH_REQUESTS * (isRefresh ? folder.pages : 1); left && start; left -= 1) {
         this.#onChange();
         const part = await this.#read(folder, { start, limit: Math.min(wanted - items.length, MAX_LIMIT) }, signal);
-        [items, start] = [[...items, ...part.entries], part.next];
+        items = [...items, ...required(part.entries)];
+        start = part.next;
         if (items.length >= wanted) break;
         if (!isRefresh) folder.replace(items, start, false);
       }

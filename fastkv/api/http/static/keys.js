@@ -1,8 +1,8 @@
 // The view of the keys: a search, its tree, and the selected key's value. The address holds all that the user chose.
 
 import { compare, parseKey, parsePattern, showKey } from './bytes.js';
-import { $, el, plural, reconcile, setText } from './dom.js';
-import { KeyTree } from './key_tree.js';
+import { $, el, plural, reconcile, required, setText } from './dom.js';
+import { Folder, KeyTree } from './key_tree.js';
 import { currentRoute, hrefOf, navigate } from './route.js';
 import { TreeView } from './tree_view.js';
 import { ValuePane } from './value.js';
@@ -15,17 +15,23 @@ const NO_KEY = { key: '', order: '', at: '' };
 const isNarrow = () => matchMedia('(max-width: 800px)').matches;
 
 export class KeysView {
+  /** @type {RouteParams} */
   #params = {};
-  #tree = null;
+  /** @type {KeyTree | null} */
+  #currentTree = null;
   #rows = new TreeView((key, isPassing) => this.#select(key, isPassing));
   #pane = new ValuePane((key) => this.#onWritten(key));
+  /** @type {Pick<Health, 'database_limit' | 'databases'> & {revision?: number}} */
   #health = { database_limit: DEFAULT_DATABASES, databases: {} };
   #isActive;
   #isOld = false;
   #isTyping = false;
   #timer = 0;
 
-  /** `isActive()` returns whether the view is visible and may send requests. */
+  /**
+   * `isActive()` returns whether the view is visible and may send requests.
+   * @param {() => boolean} isActive
+   */
   constructor(isActive) {
     this.#isActive = isActive;
     $('pattern').addEventListener('input', () => {
@@ -51,9 +57,13 @@ export class KeysView {
     });
   }
 
-  /** Show the parameters of the address. */
+  /**
+   * Show the parameters of the address.
+   * @param {RouteParams} route
+   */
   async show({ db = '0', q = '', type = '', key = '', order = '', at = '' }) {
     const [before, params] = [this.#params, { db, q, type, key, order, at }];
+    /** @param {...(keyof typeof params)} names */
     const differs = (...names) => names.some((name) => before[name] !== params[name]);
     this.#params = params;
     this.#isTyping = false;
@@ -70,7 +80,10 @@ export class KeysView {
     }
   }
 
-  /** Refresh what may have changed. `view` is the cluster's overview, or null if it cannot be read. */
+  /**
+   * Refresh what may have changed. `view` is the cluster's overview, or null if it cannot be read.
+   * @param {Overview | null} view
+   */
   update(view) {
     const hasChanged = !view || view.health.revision !== this.#health.revision || this.#tree.isStale;
     if (view) {
@@ -91,6 +104,11 @@ export class KeysView {
     this.#draw();
   }
 
+  /** The tree of the current search. The first `show` starts one. */
+  get #tree() {
+    return required(this.#currentTree);
+  }
+
   get #chosen() {
     return this.#params.key ? parseKey(this.#params.key) : null;
   }
@@ -99,32 +117,39 @@ export class KeysView {
   #search() {
     clearTimeout(this.#timer);
     this.#timer = 0;
-    if (currentRoute().view !== 'keys') $('pattern').value = this.#params.q;
+    if (currentRoute().view !== 'keys') $('pattern').value = this.#params.q ?? '';
     if ($('pattern').value === this.#params.q) return;
     navigate({ q: $('pattern').value }, { replace: this.#isTyping });
     this.#isTyping = true;
   }
 
   #startSearch() {
-    const { db, q, type } = this.#params;
+    const { db = '0', q = '', type = '' } = this.#params;
     this.#showDatabases();
     [$('database').value, $('type').value, $('pattern').value] = [db, type, q];
-    this.#tree?.close();
-    this.#tree = new KeyTree({ db, type, ...parsePattern(q) }, this.#isActive, () => this.#draw());
+    this.#currentTree?.close();
+    this.#currentTree = new KeyTree({ db, type, ...parsePattern(q) }, this.#isActive, () => this.#draw());
   }
 
   #openValue() {
-    const { db, order, at } = this.#params;
+    const { db = '0', order, at } = this.#params;
     this.#pane.open(db, this.#chosen, { reverse: order === 'desc', start: at });
   }
 
+  /**
+   * @param {Bytes} key
+   * @param {boolean} isPassing
+   */
   #select(key, isPassing) {
     if ((isPassing && isNarrow()) || !this.#pane.mayClose()) return;
     if (this.#chosen && compare(key, this.#chosen) === 0) this.#openValue();
     else navigate({ ...NO_KEY, key: showKey(key) }, { replace: isPassing && Boolean(this.#chosen) });
   }
 
-  /** Handle a write by the value pane. `key` is null after a delete. */
+  /**
+   * Handle a write by the value pane. `key` is null after a delete.
+   * @param {Bytes | null} key
+   */
   async #onWritten(key) {
     if (key && !$('view-keys').hidden) navigate({ key: showKey(key) });
     await this.#tree.refresh();
@@ -132,7 +157,7 @@ export class KeysView {
 
   #showDatabases() {
     const { databases: counts, database_limit: limit } = this.#health;
-    const numbers = new Set([...[...Array(limit).keys()].map(String), this.#params.db]);
+    const numbers = new Set([...[...Array(limit).keys()].map(String), this.#params.db ?? '0']);
     reconcile($('database'), numbers, String, (db) => el('option', { value: db }),
       (option, db) => setText(option, counts[db] > 0 ? `${db} (${plural(counts[db], 'key')})` : db));
   }
@@ -146,9 +171,11 @@ export class KeysView {
     const { root: { entries, next, loading }, shard, isStale } = this.#tree;
     const count = entries.reduce((sum, entry) => sum + entry.count, 0);
     const where = `${shard && ` on shard ${shard}`}${isStale ? ', possibly stale: no leader' : ''}`;
-    if (count) return `${next || entries.some((e) => e.hasMore) ? 'At least ' : ''}${plural(count, 'key')}${where}`;
+    const hasMore = next || entries.some((entry) => entry instanceof Folder && entry.hasMore);
+    if (count) return `${hasMore ? 'At least ' : ''}${plural(count, 'key')}${where}`;
     if (loading && !loading.isRefresh) return 'Searching…';
-    const hint = /^[^*?[]+$/.test(this.#params.q) ? '. To search within keys, put * before and after the text' : '';
+    const hint = /^[^*?[]+$/.test(this.#params.q ?? '')
+      ? '. To search within keys, put * before and after the text' : '';
     return `No keys${next ? ' so far' : ''}${where}${hint}`;
   }
 }

@@ -1,9 +1,13 @@
 // The overview: the summary tiles, the charts, and how full the quotas and the disks are.
 
 import { Chart } from './chart.js';
-import { $, UNKNOWN, el, formatBytes, formatInt, formatMs, formatShort, plural, reconcile, setText } from './dom.js';
+import {
+  $, UNKNOWN, childrenOf, el, formatBytes, formatInt, formatMs, formatShort, plural, reconcile, setText,
+} from './dom.js';
 import { isDiskFilling, isQuotaFilling } from './problems.js';
 import { hrefOf } from './route.js';
+
+/** @import { History } from './history.js' */
 
 const throughput = new Chart($('throughput'), 'Throughput', [
   { name: 'reads', label: 'Reads', tone: 'one', filled: true },
@@ -17,6 +21,10 @@ const latency = new Chart($('latency'), 'Latency', [
   { name: 'write99', label: 'Write p99', tone: 'two' },
 ], (value, isTick) => (isTick ? `${+value.toPrecision(3)}` : formatMs(value)));
 
+/**
+ * @param {Overview} view
+ * @param {History} history
+ */
 export function showOverview(view, history) {
   const samples = history.from(Chart.start(view.now_ms));
   showTiles(view, history);
@@ -29,9 +37,15 @@ export function showOverview(view, history) {
   })));
 }
 
+/**
+ * @param {Overview} view
+ * @param {History} history
+ */
 function showTiles(view, history) {
+  /** @type {Partial<Sample>} */
   const now = history.latest ?? {};
   const { health } = view;
+  /** @param {number | null | undefined} value */
   const rate = (value) => (value === null || value === undefined ? UNKNOWN : formatShort(value));
   const p99 = now.write99;
   const failing = now.failed ? [`${formatShort(now.failed)} failed per second`, 'bad'] : ['last 5 s', ''];
@@ -52,12 +66,17 @@ function showTiles(view, history) {
   });
 }
 
-/** Show the live bytes and the quota of each database in use, and the cluster's quota if it has one. */
+/**
+ * Show the live bytes and the quota of each database in use, and the cluster's quota if it has one.
+ * @param {Overview} view
+ */
 function showSpace({ space, health }) {
+  /** @param {Quota} one */
   const gauge = (one) => ({
     used: one.live_bytes, total: one.quota_bytes, tone: one.full ? 'bad' : isQuotaFilling(one) ? 'warn' : '',
   });
-  const databases = Object.entries({ 0: { live_bytes: 0, policy: 'noeviction' }, ...space.databases });
+  const unused = { live_bytes: 0, quota_bytes: null, full: false, policy: 'noeviction', evicted_keys: 0 };
+  const databases = Object.entries({ 0: unused, ...space.databases });
   showGauges($('space'), [
     ...(space.cluster.quota_bytes ? [{ name: 'Cluster', note: 'all databases', ...gauge(space.cluster) }] : []),
     ...databases.map(([db, one]) => {
@@ -69,19 +88,24 @@ function showSpace({ space, health }) {
   setText($('space-note'), `${formatBytes(space.cluster.live_bytes)} in all`);
 }
 
-/** Show a row for each gauge, with a bar if it has a `total`. */
+/**
+ * Show a row for each gauge, with a bar if it has a `total`.
+ * @param {HTMLElement} host
+ * @param {Gauge[]} gauges
+ */
 function showGauges(host, gauges) {
+  /** @param {Gauge} gauge */
   const create = ({ name, href }) => el('li', {}, el(href ? 'a' : 'b', { href }, name), el('span', { class: 'note' }),
     el('span', { class: 'amount' }), el('div', { role: 'meter', 'aria-label': name }, el('div')));
   reconcile(host, gauges, ({ name }) => name, create, (row, { note, used, total, tone = '' }) => {
-    const [, detail, amount, meter] = row.children;
-    const percent = total ? Math.floor(100 * used / total) : 0;
+    const [, detail, amount, meter] = childrenOf(row);
+    const percent = total ? Math.floor(100 * (used ?? 0) / total) : 0;
     const limit = total ? ` of ${formatBytes(total)} (${percent}%)` : ', no quota';
     row.className = tone;
     setText(detail, note);
     setText(amount, used === undefined ? '' : formatBytes(used) + limit);
     meter.hidden = !total;
-    meter.ariaValueNow = Math.min(percent, 100);
-    meter.firstChild.style.width = `${meter.ariaValueNow}%`;
+    meter.ariaValueNow = `${Math.min(percent, 100)}`;
+    childrenOf(meter)[0].style.width = `${meter.ariaValueNow}%`;
   });
 }

@@ -2,13 +2,20 @@
 
 import { $, el, formatBytes, formatDuration, formatInt, reconcile, setText } from './dom.js';
 
+/** @import { ApiError } from './api.js' */
+
 export const LAG_WARN = 1000;
 // The thresholds of the alerts FastkvDiskFilling and FastkvQuotaFilling.
+/** @param {Disk} disk */
 export const isDiskFilling = (disk) => disk.free_bytes < 0.15 * disk.bytes;
+/** @param {Quota & {policy?: string}} space */
 export const isQuotaFilling = ({ live_bytes: live, quota_bytes: quota, policy = 'noeviction' }) => (
-  Boolean(quota) && policy === 'noeviction' && live > 0.9 * quota);
+  policy === 'noeviction' && live > 0.9 * (quota || Infinity));
 
-/** Yield `[tone, text, remedy]` for each problem, the most serious first. */
+/**
+ * Yield `[tone, text, remedy]` for each problem, the most serious first.
+ * @param {Overview} view
+ */
 function* problemsOf({ health, members, problems, space }) {
   if (!health.leader) {
     yield ['bad', 'There is no leader: writes wait or fail, and values may be stale.',
@@ -35,11 +42,11 @@ function* problemsOf({ health, members, problems, space }) {
       yield ['warn', `The disk of ${id} has only ${formatBytes(disk.free_bytes)} free.`,
         'Delete keys and run `fastkv defrag`, or enlarge the disk.'];
     }
-    if (state !== 'Unknown' && lag > 10 * LAG_WARN) {
+    if (state !== 'Unknown' && lag !== null && lag > 10 * LAG_WARN) {
       yield ['warn', `${id} is ${formatInt(lag)} entries behind.`, "If the lag grows, check that node's disk and CPU."];
     }
   }
-  for (const [db, one] of [['', space.cluster], ...Object.entries(space.databases)]) {
+  for (const [db, one] of [/** @type {const} */ (['', space.cluster]), ...Object.entries(space.databases)]) {
     if (!one.full && isQuotaFilling(one)) {
       yield ['warn', `${db ? `Database ${db}` : 'The cluster'} uses more than 90% of its quota.`,
         'Delete keys, or raise the quota with `fastkv quota set`.'];
@@ -47,26 +54,35 @@ function* problemsOf({ health, members, problems, space }) {
   }
 }
 
-/** Set a text in which backticks mark code. */
+/**
+ * Set a text in which backticks mark code.
+ * @param {Element} element
+ * @param {string} text
+ */
 function setProse(element, text) {
   if (element.textContent === text.replaceAll('`', '')) return;
   element.replaceChildren(...text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : part)));
 }
 
+/** @param {Overview} view */
 export function showProblems(view) {
   const problems = [...problemsOf(view)];
   reconcile($('problems'), problems.entries(), ([at]) => `${at}`, () => el('li', {}, el('p'), el('p')),
     (row, [, [tone, text, remedy]]) => {
       row.className = `banner ${tone}`;
-      setProse(row.firstChild, text);
-      setProse(row.lastChild, remedy);
+      setProse(row.children[0], text);
+      setProse(row.children[1], remedy);
     });
   $('problems-section').hidden = $('problem-count').hidden = !problems.length;
   $('problem-count').className = `badge ${problems[0]?.[0]}`;
-  setText($('problem-count').firstChild, `${problems.length}`);
+  setText($('problem-count').children[0], `${problems.length}`);
 }
 
-/** Explain why the overview could not be fetched. */
+/**
+ * Explain why the overview could not be fetched.
+ * @param {ApiError} failure
+ * @param {string} node
+ */
 function describeFailure({ status, message }, node) {
   if (status === 401) return `Not signed in: ${message}. Reload the page to sign in.`;
   if (status === 403) return `Cannot show the cluster: ${message}. You can still browse the keys that you may read.`;
@@ -74,13 +90,22 @@ function describeFailure({ status, message }, node) {
   return `${node} is not responding. Retrying; if it is down, open the console of another node.`;
 }
 
-/** Show the ApiError of the latest poll, or nothing for null. */
+/**
+ * Show the ApiError of the latest poll, or nothing for null.
+ * @param {Overview | null} view
+ * @param {ApiError | null} failure
+ */
 export function showFailure(view, failure) {
   const shown = view ? ' Showing the last known state.' : '';
   setText($('failure'), failure ? describeFailure(failure, view?.health.node ?? 'The node') + shown : '');
 }
 
-/** Update the connection indicator in the header. */
+/**
+ * Update the connection indicator in the header.
+ * @param {'waiting' | 'live' | 'paused' | 'lost'} state
+ * @param {number | null} sinceResponseMs
+ * @param {ApiError | null} failure
+ */
 export function showLive(state, sinceResponseMs, failure) {
   const texts = {
     waiting: 'Connecting',

@@ -1,13 +1,15 @@
 // The leadership timeline: a lane per member, a bar per leadership, and a stripe for each period without a leader.
 
-import { $, el, formatDuration, formatTime, reconcile, setText, svgEl } from './dom.js';
+import { $, el, formatDuration, formatTime, reconcile, required, setText, svgEl } from './dom.js';
 
 const MINUTE_MS = 60_000;
 // Span in milliseconds, label, and minutes between axis ticks.
+/** @type {[number, string, number][]} */
 const SPANS = [[5 * MINUTE_MS, '5 min', 1], [60 * MINUTE_MS, '1 h', 10], [1440 * MINUTE_MS, '24 h', 240]];
 const LANE = 26;
 const EDGE = { top: 4, right: 8, bottom: 22, left: 8 };
 const SHOWN_CHANGES = 6;
+/** @type {Record<string, string | undefined>} */
 const REASONS = {
   silence: 'elected after a timeout',
   unsaid: 'leadership was transferred',
@@ -20,6 +22,7 @@ const REASONS = {
 
 export class Timeline {
   #span = SPANS[0][0];
+  /** @type {Overview | null} */
   #view = null;
   #width = 0;
 
@@ -37,12 +40,14 @@ export class Timeline {
     }).observe(this.host);
   }
 
+  /** @param {Overview} view */
   show(view) {
     this.#view = view;
     this.#draw();
     this.#list();
   }
 
+  /** @param {number} span */
   #choose(span) {
     this.#span = span;
     for (const [at, button] of this.buttons.entries()) {
@@ -51,9 +56,13 @@ export class Timeline {
     this.#draw();
   }
 
-  /** Return the leadership periods that overlap the span, each with its end time. */
+  /**
+   * Return the leadership periods that overlap the span, each with its end time.
+   * @param {number} start
+   * @param {number} end
+   */
   #periods(start, end) {
-    const all = this.#view.leaderships;
+    const all = required(this.#view).leaderships;
     return all
       .map((one, at) => ({ ...one, until: all[at + 1]?.at_ms ?? end }))
       .filter((one) => one.until >= start)
@@ -66,14 +75,15 @@ export class Timeline {
     const end = this.#view.now_ms;
     const start = end - this.#span;
     const periods = this.#periods(start, end);
-    const led = periods.map((period) => period.leader).filter(Boolean);
+    const led = periods.flatMap((period) => period.leader || []);
     const lanes = [...new Set([...this.#view.members.map((member) => member.id), ...led])];
     const names = Math.min(130, 16 + 7.2 * Math.max(...lanes.map((lane) => lane.length)));
     const left = EDGE.left + names;
     const height = EDGE.top + lanes.length * LANE + EDGE.bottom;
+    /** @type {Scale} */
     const x = (at) => left + ((at - start) / this.#span) * (this.#width - left - EDGE.right);
-    this.svg.setAttribute('width', this.#width);
-    this.svg.setAttribute('height', height);
+    this.svg.setAttribute('width', `${this.#width}`);
+    this.svg.setAttribute('height', `${height}`);
     this.svg.replaceChildren(
       ...lanes.flatMap((lane, at) => this.#lane(lane, at, left, periods, x)),
       ...periods.filter((period) => !period.leader).map((period) => this.#noLeader(period, lanes.length, x)),
@@ -81,6 +91,13 @@ export class Timeline {
     );
   }
 
+  /**
+   * @param {string} lane
+   * @param {number} at
+   * @param {number} left
+   * @param {Period[]} periods
+   * @param {Scale} x
+   */
   #lane(lane, at, left, periods, x) {
     const y = EDGE.top + at * LANE;
     const shapes = [
@@ -98,14 +115,26 @@ export class Timeline {
     return shapes;
   }
 
+  /**
+   * @param {Period} period
+   * @param {number} lanes
+   * @param {Scale} x
+   */
   #noLeader(period, lanes, x) {
     const width = Math.max(3, x(period.until) - x(period.at_ms));
     return svgEl('rect', { class: 'no-leader', x: x(period.at_ms), y: EDGE.top, width, height: lanes * LANE },
       svgEl('title', {}, `no known leader for ${formatDuration(period.until - period.at_ms)}`));
   }
 
+  /**
+   * @param {number} start
+   * @param {number} end
+   * @param {number} height
+   * @param {Scale} x
+   */
   #times(start, end, height, x) {
-    const apart = SPANS.find(([span]) => span === this.#span)[2] * MINUTE_MS * (this.#width < 480 ? 2 : 1);
+    const [, , minutes] = required(SPANS.find(([span]) => span === this.#span));
+    const apart = minutes * MINUTE_MS * (this.#width < 480 ? 2 : 1);
     const zone = new Date(end).getTimezoneOffset() * MINUTE_MS;
     const texts = [svgEl('text', { x: x(end), y: height - 6, 'text-anchor': 'end' }, 'now')];
     for (let at = Math.ceil((start - zone) / apart) * apart + zone; x(at) < x(end) - 56; at += apart) {
@@ -117,23 +146,31 @@ export class Timeline {
 
   /** List the latest leader changes, newest first. */
   #list() {
-    const all = this.#view.leaderships;
+    const all = required(this.#view).leaderships;
     const changes = all
       .map((one, at) => ({ ...one, id: `${one.at_ms}/${one.term}/${one.leader}`, before: all[at - 1] }))
       .filter((one, at) => one.leader || at === all.length - 1)
       .slice(-SHOWN_CHANGES)
       .reverse();
     reconcile($('changes'), changes, (one) => one.id, () => el('li', {}, el('time'), el('span')), (row, one) => {
-      setText(row.firstChild, formatTime(one.at_ms));
-      setText(row.lastChild, describeChange(one));
+      setText(row.children[0], formatTime(one.at_ms));
+      setText(row.children[1], describeChange(one));
     });
   }
 }
 
+/**
+ * @param {string} kind
+ * @param {number} x
+ * @param {number} width
+ * @param {number} y
+ * @param {...SVGElement} inside
+ */
 const bar = (kind, x, width, y, ...inside) => svgEl('rect', {
   class: kind, x, y: y + 3, width, height: LANE - 6, rx: 4,
 }, ...inside);
 
+/** @param {Leadership & {before?: Leadership}} one */
 function describeChange(one) {
   if (!one.leader) return 'no leader';
   const gap = one.before && !one.before.leader ? one.at_ms - one.before.at_ms : 0;

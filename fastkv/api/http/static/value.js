@@ -5,44 +5,72 @@
 // It also carries an idempotency key, so it can be retried if the response is lost. On a conflict, the pane shows the
 // other client's value and offers to overwrite it.
 
-import { ApiError, get, newIdempotencyKey, put, remove } from './api.js';
+import { ApiError, asApiError, get, newIdempotencyKey, put, remove } from './api.js';
 import {
   abbreviate, bytesOf, compare, fromBase64, hexDump, isAddressable, isPlain, showKey, showPrefix, startOfText, textOf,
   toBase64,
 } from './bytes.js';
 import { BytesInput, ESCAPES } from './bytes_input.js';
 import { consoleOf, shardOf } from './cluster.js';
-import { $, el, formatBytes, formatDateTime, formatInt, rescueFocus, setText } from './dom.js';
+import {
+  $, el, focusedElement, formatBytes, formatDateTime, formatInt, query, required, rescueFocus, setText,
+} from './dom.js';
 import { ElementTable } from './elements.js';
 import { formatJson } from './json.js';
 import { hrefOf } from './route.js';
 
+/**
+ * @typedef {object} Shown
+ * @property {Bytes} key
+ * @property {Bytes} bytes Empty for a collection.
+ * @property {ElementTable | undefined} table Only for a collection.
+ * @property {string | null} etag
+ * @property {boolean} isStale
+ * @property {number} revision
+ * @property {number} version
+ * @property {Expiry} expiry
+ */
+
 const SHOWN_BYTES = 65_536;
+/** @type {Record<string, (bytes: Bytes) => string | null>} */
 const VIEWS = { JSON: formatJson, Text: textOf, Hex: hexDump, Base64: toBase64 };
 
 export class ValuePane {
   #host = $('value');
-  #db;
+  #db = '';
+  /** @type {Bytes | null} */
   #key = null;
+  /** @type {Shown | null} */
   #shown = null;
+  /** @type {Position} */
   #position = {};
+  /** @type {Shard[]} */
   #shards = [];
   #cluster = '';
   #view = 'JSON';
   #writes = false;
+  /** @type {HTMLElement | null} */
   #form = null;
+  /** @type {ConflictAction | null} */
   #conflictAction = null;
+  /** @type {AbortController | null} */
   #loading = null;
   #isRefreshDue = false;
   #isUnavailable = false;
   #onWritten;
 
-  /** `onWritten` is called with the key after a put, and with null after a delete. */
+  /**
+   * `onWritten` is called with the key after a put, and with null after a delete.
+   * @param {(key: Bytes | null) => unknown} onWritten
+   */
   constructor(onWritten) {
     this.#onWritten = onWritten;
   }
 
-  /** Apply the cluster's overview: whether editing is enabled, and the shards. */
+  /**
+   * Apply the cluster's overview: whether editing is enabled, and the shards.
+   * @param {Overview} view
+   */
   configure({ console_writes: writes, shards, cluster }) {
     this.#shards = shards;
     this.#cluster = cluster;
@@ -52,7 +80,12 @@ export class ValuePane {
     if (this.#shown && !this.#form && !this.#host.inert) this.#show();
   }
 
-  /** Show a key's value, or nothing for null. A collection opens at `position`, which has `reverse` and `start`. */
+  /**
+   * Show a key's value, or nothing for null. A collection opens at `position`, which has `reverse` and `start`.
+   * @param {string} db
+   * @param {Bytes | null} key
+   * @param {Position} position
+   */
   async open(db, key, position) {
     const isSame = db === this.#db && key && this.#key && compare(key, this.#key) === 0;
     this.#position = position;
@@ -71,7 +104,7 @@ export class ValuePane {
   /** Whether the key is on another shard, whose changes this node's revision does not show. */
   get isOnOtherShard() {
     const owner = this.#key && shardOf(this.#shards, this.#key);
-    return Boolean(owner) && owner.name !== this.#cluster;
+    return owner ? owner.name !== this.#cluster : false;
   }
 
   /** Return whether another key may be shown. Ask the user if that would discard an edit. */
@@ -96,13 +129,17 @@ export class ValuePane {
     if (this.#isRefreshDue) this.refresh();
   }
 
+  /**
+   * @param {AbortController} loading
+   * @param {boolean} isRefresh
+   */
   async #fetch(loading, isRefresh) {
-    const key = this.#key;
+    const key = required(this.#key);
     try {
       const isComplete = isRefresh && !this.hasFailed;
-      const known = isComplete && !this.#shown?.isStale && this.#shown?.etag;
+      const known = isComplete && !this.#shown?.isStale ? this.#shown?.etag : null;
       const { body, etag, isStale } = await this.#read(key, loading.signal, known);
-      const isSame = isComplete && this.#shown?.etag === etag && this.#shown.isStale === isStale;
+      const isSame = isComplete && this.#shown?.etag === etag && this.#shown?.isStale === isStale;
       if (isSame || key !== this.#key) return;
       if (!body) {
         if (isStale) await this.#fetch(loading, false);      // to show that
@@ -117,16 +154,18 @@ export class ValuePane {
         return;
       }
       const kept = isRefresh && this.#shown?.key === key && this.#shown.table?.type === body.type;
-      const table = body.type && (kept ? this.#shown.table : this.#newTable(key, body.type));
+      const table = body.type && (kept ? this.#shown?.table : this.#newTable(key, body.type));
       await table?.load();
       if (loading.signal.aborted || key !== this.#key || this.#form) return;
       const expiry = expiryOf(body);
-      this.#shown = { key, bytes: bytesOf(body, 'value'), table, etag, isStale, revision, version, expiry };
+      const bytes = bytesOf(body, 'value');
+      this.#shown = { key, bytes, table, etag: etag ?? null, isStale, revision, version, expiry };
       this.#show();
-    } catch (error) {
+    } catch (thrown) {
       if (loading.signal.aborted || key !== this.#key) return;
+      const error = asApiError(thrown);
       const isGone = error.code === 'KEY_NOT_FOUND';
-      if (!this.#form) this.#showError(error);
+      if (!this.#form) this.#showError(error, key);
       else if (!this.#isConflictShown) {
         this.#note('bad', isGone ? 'Another client deleted this key.' : error.message);
         if (isGone) this.#showConflict(null);
@@ -134,6 +173,10 @@ export class ValuePane {
     }
   }
 
+  /**
+   * @param {Bytes} key
+   * @param {CollectionType} type
+   */
   #newTable(key, type) {
     const table = new ElementTable(this.#db, key, type, this.#position, () => {
       if (this.#shown?.table === table && !this.#form && !this.#host.inert) this.#show();
@@ -141,6 +184,11 @@ export class ValuePane {
     return table;
   }
 
+  /**
+   * @param {Bytes} key
+   * @param {AbortSignal} [signal]
+   * @param {string | null} [knownEtag]
+   */
   async #read(key, signal, knownEtag) {
     if (isAddressable(key)) return get(this.#db, key, signal, knownEtag);
     throw new ApiError(`A browser cannot request the key ${showKey(key)} because it is a relative path. Use the CLI.`);
@@ -148,38 +196,52 @@ export class ValuePane {
 
   // -- rendering -----------------------------------------------------------------------------------------------------
 
+  /**
+   * @param {string} [text]
+   * @param {string} [tone]
+   * @param {HTMLElement | null} [link]
+   */
   #empty(text = 'Select a key to see its value.', tone = '', link = null) {
     this.#shown = null;
     const name = this.#key && tone ? [el('h3', { class: 'key' }, showKey(this.#key))] : [];
     this.#fill(...name, el('p', { class: `nothing ${tone}` }, text), link);
   }
 
-  #showError({ code, message, status }) {
-    this.#isUnavailable = isAddressable(this.#key) && (!status || status >= 500);
-    const owner = code === 'MOVED' && shardOf(this.#shards, this.#key);
+  /**
+   * @param {ApiError} error
+   * @param {Bytes} key
+   */
+  #showError({ code, message, status }, key) {
+    this.#isUnavailable = isAddressable(key) && (!status || status >= 500);
+    const owner = code === 'MOVED' && shardOf(this.#shards, key);
     const db = Number(this.#db);
+    /**
+     * @param {string} href
+     * @param {string} text
+     */
     const link = (href, text) => el('a', { href, 'data-role': 'go' }, text);
     if (owner) {
-      const href = consoleOf(owner) + hrefOf('keys', { db, key: showKey(this.#key) });
+      const href = consoleOf(owner) + hrefOf('keys', { db, key: showKey(key) });
       this.#empty(`The key belongs to shard ${owner.name}.`, 'bad', link(href, 'Open it there'));
     } else if (code === 'KEY_NOT_FOUND') {
-      const href = hrefOf('keys', { db, q: showPrefix(this.#key) });
+      const href = hrefOf('keys', { db, q: showPrefix(key) });
       this.#empty('The key does not exist.', 'bad', link(href, 'Find keys that start with it'));
     } else this.#empty(message, 'bad');
   }
 
+  /** @param {...(HTMLElement | null | false)} children */
   #fill(...children) {
-    const focused = this.#host.contains(document.activeElement) ? document.activeElement.dataset.role : null;
+    const focused = this.#host.contains(document.activeElement) ? focusedElement().dataset.role : null;
     const text = () => this.#host.querySelector('[data-role=text]');
     const scrolled = this.#host.inert ? 0 : text()?.scrollTop ?? 0;
-    this.#host.replaceChildren(...children.filter(Boolean));
+    this.#host.replaceChildren(...children.flatMap((child) => child || []));
     text()?.scrollTo(0, scrolled);
     this.#host.inert = false;
-    if (focused) this.#host.querySelector(`[data-role="${focused}"]`)?.focus({ preventScroll: true });
+    if (focused) query(this.#host, `[data-role="${focused}"]`)?.focus({ preventScroll: true });
   }
 
   #show() {
-    const { bytes, table, revision, version, isStale, expiry } = this.#shown;
+    const { bytes, table, revision, version, isStale, expiry } = required(this.#shown);
     const isText = textOf(bytes) !== null;
     const isJson = bytes.length <= SHOWN_BYTES && formatJson(bytes) !== null;
     const views = Object.keys(VIEWS).slice(isJson ? 0 : isText ? 1 : 2);
@@ -189,7 +251,7 @@ export class ValuePane {
       ...(expiry.at ? [`expires at ${formatDateTime(expiry.at)}`] : []),
       ...(expiry.lease ? [`expires with lease ${expiry.lease}`] : []), ...(isStale ? ['stale read: no leader'] : [])];
     const top = [
-      el('div', { class: 'bar' }, el('h3', { class: 'key' }, showKey(this.#key)),
+      el('div', { class: 'bar' }, el('h3', { class: 'key' }, showKey(required(this.#key))),
         this.#writes ? this.#actions() : null),
       el('p', { class: 'note' }, facts.join(' · ')),
     ];
@@ -210,7 +272,12 @@ export class ValuePane {
     );
   }
 
+  /**
+   * @param {string} chosen
+   * @param {string[]} views
+   */
   #choice(chosen, views) {
+    /** @param {string} name */
     const choose = (name) => {
       this.#view = name;
       this.#show();
@@ -223,21 +290,28 @@ export class ValuePane {
 
   #actions() {
     return el('div', { class: 'actions' },
-      this.#shown.table ? null : el('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() },
+      this.#shown?.table ? null : el('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() },
         'Edit'),
       el('button', { type: 'button', 'data-role': 'delete', class: 'danger', click: () => this.#confirmDelete() },
         'Delete'));
   }
 
+  /**
+   * @param {string} tone
+   * @param {string} text
+   */
   #note(tone, text) {
-    const note = this.#host.querySelector('[data-role="note"]');
+    const note = required(this.#host.querySelector('[data-role="note"]'));
     note.className = `notice ${tone}`;
     setText(note, text);
   }
 
   // -- writing -------------------------------------------------------------------------------------------------------
 
-  /** Open the form for a new key. */
+  /**
+   * Open the form for a new key.
+   * @param {Bytes} prefix
+   */
   create(prefix) {
     this.#key = this.#shown = null;
     const name = el('input', { id: 'new-name', name: 'key', autocomplete: 'off', spellcheck: 'false', required: true });
@@ -250,16 +324,23 @@ export class ValuePane {
   }
 
   #edit() {
-    this.#openForm(showKey(this.#key), [], this.#shown, () => this.#key);
-    this.#host.querySelector('textarea').focus();
+    this.#openForm(showKey(required(this.#key)), [], required(this.#shown), () => required(this.#key));
+    this.#host.querySelector('textarea')?.focus();
   }
 
+  /**
+   * @param {string} title
+   * @param {HTMLElement[]} fields
+   * @param {Pick<Shown, 'bytes' | 'etag' | 'expiry'>} edited
+   * @param {() => Bytes} keyOf
+   */
   #openForm(title, fields, { bytes, etag, expiry }, keyOf) {
     const isText = isPlain(bytes);
     const area = el('textarea', { id: 'edited', rows: 10, spellcheck: 'false' });
-    area.defaultValue = isText ? textOf(bytes) : toBase64(bytes);
-    let sent;
-    let idempotencyKey;
+    area.defaultValue = isText ? required(textOf(bytes)) : toBase64(bytes);
+    let sent = '';
+    let idempotencyKey = '';
+    /** @type {Query} */
     let expiryQuery;
     const save = async (over = etag, kept = expiry) => {
       const value = this.#parseInput(area.value, isText);
@@ -288,7 +369,11 @@ export class ValuePane {
     this.#host.replaceChildren(this.#form);
   }
 
-  /** Return the entered bytes, or show an error and return null if the input is invalid. */
+  /**
+   * Return the entered bytes, or show an error and return null if the input is invalid.
+   * @param {string} text
+   * @param {boolean} isText
+   */
   #parseInput(text, isText) {
     try {
       if (isText && text.isWellFormed?.() === false) throw new TypeError();
@@ -303,15 +388,15 @@ export class ValuePane {
     this.#form = null;
     if (this.#key) await this.#load();
     else this.#empty();
-    this.#host.querySelector('[data-role="edit"]')?.focus();
+    query(this.#host, '[data-role="edit"]')?.focus();
   }
 
   #confirmDelete() {
     const dialog = $('confirm');
-    const { etag } = this.#shown;
+    const { etag } = required(this.#shown);
     const idempotencyKey = newIdempotencyKey();
     const from = Number(this.#db) ? ` from database ${this.#db}` : '';
-    setText($('confirm-text'), `Delete ${abbreviate(showKey(this.#key))}${from}?`);
+    setText($('confirm-text'), `Delete ${abbreviate(showKey(required(this.#key)))}${from}?`);
     $('confirm-yes').onclick = () => {
       dialog.close();
       this.#delete(etag, idempotencyKey);
@@ -321,8 +406,13 @@ export class ValuePane {
     $('confirm-no').focus();
   }
 
+  /**
+   * @param {string | null} etag
+   * @param {string} idempotencyKey
+   */
   async #delete(etag, idempotencyKey) {
-    const key = this.#key;
+    const key = required(this.#key);
+    /** @param {string | null} over */
     const run = (over) => this.#delete(over, newIdempotencyKey());
     this.#conflictAction = { over: 'Delete anyway', isText: true, keyOf: () => key, run };
     this.#form = el('div', { class: 'form' }, el('h3', { class: 'key' }, showKey(key)), ...this.#outcome('Deleting'),
@@ -334,36 +424,47 @@ export class ValuePane {
     await this.#write((db) => remove(db, key, etag, idempotencyKey), key, null);
   }
 
-  /** Create the elements for the result of a write and for a conflicting value. */
+  /**
+   * Create the elements for the result of a write and for a conflicting value.
+   * @param {string} text
+   */
   #outcome(text) {
     return [el('p', { class: 'notice', role: 'status', 'data-role': 'note' }, text),
       el('div', { class: 'other', 'data-role': 'other' })];
   }
 
+  /** @param {'again' | 'over' | 'other'} role */
+  #formPart(role) {
+    return required(query(required(this.#form), `[data-role="${role}"]`));
+  }
+
   /** Whether a conflict is shown. It is not updated until a write fails, because the user may be about to act on it. */
   get #isConflictShown() {
-    return !this.#form.querySelector('[data-role="over"]').hidden;
+    return !this.#formPart('over').hidden;
   }
 
   /** Hide the conflict, for example because the user has changed the key name. */
   #clearConflict() {
-    this.#form.querySelector('[data-role="again"]').hidden = false;
-    this.#form.querySelector('[data-role="over"]').hidden = true;
-    this.#form.querySelector('[data-role="other"]').replaceChildren();
+    this.#formPart('again').hidden = false;
+    this.#formPart('over').hidden = true;
+    this.#formPart('other').replaceChildren();
   }
 
-  /** Show the key's current state (null if deleted), and offer to overwrite exactly that revision. */
+  /**
+   * Show the key's current state (null if deleted), and offer to overwrite exactly that revision.
+   * @param {Reply<Item> | null} other
+   */
   #showConflict(other) {
     this.#clearConflict();
-    const { over, recreate, isText, run } = this.#conflictAction;
-    const button = this.#form.querySelector('[data-role="over"]');
+    const { over, recreate, isText, run } = required(this.#conflictAction);
+    const button = this.#formPart('over');
     button.hidden = !(other ? over : recreate);
     button.onclick = () => run(other?.etag ?? null, expiryOf(other?.body ?? {}));
     setText(button, (other ? over : recreate) ?? '');
     if (!other) return;
     if (other.body.type) {
       const text = `Revision ${formatInt(other.body.revision)}, by another client, is a ${other.body.type}.`;
-      this.#form.querySelector('[data-role="other"]').append(el('p', { class: 'note' }, text));
+      this.#formPart('other').append(el('p', { class: 'note' }, text));
       return;
     }
     const bytes = bytesOf(other.body, 'value');
@@ -371,35 +472,43 @@ export class ValuePane {
     const visible = truncate(bytes, view);
     const what = `Revision ${formatInt(other.body.revision)}, by another client${view === 'Text' ? '' : ', as base64'}`;
     const part = visible.length < bytes.length ? `, first ${formatBytes(visible.length)}` : '';
-    this.#form.querySelector('[data-role="other"]').append(el('p', { class: 'note' }, `${what}${part}:`),
+    this.#formPart('other').append(el('p', { class: 'note' }, `${what}${part}:`),
       el('pre', { tabindex: 0, 'aria-label': what }, VIEWS[view](visible)));
   }
 
   /**
    * Report a failed precondition together with the current value, in one update so that the layout shifts only once.
+   * @param {Bytes} key
+   * @param {string} text
    */
   async #onConflict(key, text) {
-    const form = this.#form;
+    const form = required(this.#form);
     let other = null;
     let isKnown = true;
     try {
-      other = await this.#read(key);
+      const { body, etag } = await this.#read(key);
+      other = { body: required(body), etag };
     } catch (error) {
-      isKnown = error.code === 'KEY_NOT_FOUND';
+      isKnown = asApiError(error).code === 'KEY_NOT_FOUND';
     }
     if (this.#form !== form) return;
     this.#note('bad', text);
     // The name of a new key was changed meanwhile. The two keys may have the same revision.
-    if (compare(key, this.#conflictAction.keyOf()) !== 0) return;
+    if (compare(key, required(this.#conflictAction).keyOf()) !== 0) return;
     if (!isKnown) return;       // the user can retry the write
     this.#showConflict(other);
-    form.querySelector('[data-role="again"]').hidden = true;
-    (form.querySelector('pre') ?? form.querySelector('.actions button:last-child')).focus();
+    this.#formPart('again').hidden = true;
+    (form.querySelector('pre') ?? required(query(form, '.actions button:last-child'))).focus();
   }
 
-  /** Send a write to `key`. `written` is the key to show afterwards, or null for none. */
+  /**
+   * Send a write to `key`. `written` is the key to show afterwards, or null for none.
+   * @param {(db: string) => Promise<unknown>} send
+   * @param {Bytes} key
+   * @param {Bytes | null} written
+   */
   async #write(send, key, written) {
-    const form = this.#form;
+    const form = required(this.#form);
     if (form.dataset.busy) return;
     form.dataset.busy = 'yes';
     this.#loading?.abort();     // it would show the conflict early, and the buttons would then move under the pointer
@@ -422,7 +531,10 @@ export class ValuePane {
   }
 }
 
-/** Return the message for a failed write. */
+/**
+ * Return the message for a failed write.
+ * @param {ApiError} error
+ */
 function describeFailure(error) {
   if (error.code === 'PRECONDITION_FAILED') {
     const now = error.body.revision;
@@ -432,12 +544,19 @@ function describeFailure(error) {
   return `Nothing was changed: ${error.message}`;
 }
 
-/** Return a key's expiry: a time `at`, a `lease`, or neither if the key does not expire. */
+/**
+ * Return a key's expiry: a time `at`, a `lease`, or neither if the key does not expire.
+ * @param {Partial<Item>} body
+ * @returns {Expiry}
+ */
 function expiryOf(body) {
   return { at: body.ttl === undefined ? null : Date.now() + 1000 * body.ttl, lease: body.lease ?? null };
 }
 
-/** Return the query parameters that preserve a key's expiry. A put without them would clear it. */
+/**
+ * Return the query parameters that preserve a key's expiry. A put without them would clear it.
+ * @param {Expiry} expiry
+ */
 function expiryParams({ at, lease }) {
   if (lease) return { lease };
   return at ? { ttl: Math.max(1, Math.round(at - Date.now())) / 1000 } : {};
@@ -445,4 +564,8 @@ function expiryParams({ at, lease }) {
 
 const overwriteButton = () => el('button', { type: 'button', 'data-role': 'over', hidden: true });
 
+/**
+ * @param {Bytes} bytes
+ * @param {string} view
+ */
 const truncate = (bytes, view) => (view === 'Text' ? startOfText(bytes, SHOWN_BYTES) : bytes.subarray(0, SHOWN_BYTES));
