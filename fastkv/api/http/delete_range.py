@@ -18,7 +18,8 @@ from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_exception
 from fastkv.errors import FastKVError, TooManyKeys
-from fastkv.service.cross_shard.deletion import Fallback, Outcome, RangeDeletion, Tally, delete_each_key
+from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
+from fastkv.service.paged_deletion import Outcome, Tally, delete_each_key
 from fastkv.service.results import Failure, WriteResult
 from fastkv.service.trial import Finding
 from fastkv.shard_map import slot_of_range
@@ -29,8 +30,10 @@ CONDITIONS = (b"if-match", b"if-none-match")
 
 def delete_prefix(context: Context, request: Request) -> None:
     """Handle `DELETE /kv?prefix=…`: respond with the number of deleted keys and the revision of the last deletion."""
-    service, params = context.service, Params(request.query, ("prefix", "db"))
-    prefix, db = params.text("prefix"), params.db(context.limits.databases)
+    service = context.service
+    params = Params(request.query, ("prefix", "db"))
+    prefix = params.text("prefix")
+    db = params.db(context.limits.databases)
     if not prefix:
         invalid("'prefix' is required and must not be empty, because that would delete every key")
     for name in CONDITIONS:

@@ -8,11 +8,10 @@ The engine executes a flush, as it does in a transaction or script. If it cannot
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 
-from fastkv._core.codes import MAX_KEYS_PER_ENTRY, Status
+from fastkv._core.codes import Status
 from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.commands.databases import DIRECT_FLUSH
 from fastkv.api.redis.command_table import Command, with_session
@@ -20,18 +19,15 @@ from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, to_reply, try_service
 from fastkv.api.redis.session import Session
+from fastkv.errors import FastKVError, error_for
 from fastkv.service.command_request import CommandRequest
+from fastkv.service.paged_deletion import Patience, delete_in_batches
 from fastkv.service.results import Page, TxnResult, WriteResult
-from fastkv.wire.requests import DeleteRange, Range, Txn
+from fastkv.wire.requests import Delete, DeleteRange, Range, Txn
 
 FIRST_KEY = b"\0"
-RETRY_S = 0.05
 BATCH_PATIENCE_S = 30.0
 """How long a flush repeats one batch."""
-_TRANSIENT = frozenset(
-    status.name for status in (Status.CURSOR_EXPIRED, Status.TIMEOUT, Status.NO_LEADER, Status.OVERLOADED)
-)
-"""OUTCOME_UNKNOWN is excluded: that batch could still be applied after the reply, and delete newer keys."""
 _NEEDS_RANGES = frozenset({Status.TRANSACTION_TOO_LARGE.name, Status.UNSUPPORTED.name})
 
 
@@ -79,18 +75,20 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
 
 
 async def _flush_in_batches(session: Session, databases: Iterable[int]) -> None:
+    store = _SessionStore(session)
+    patience = Patience(BATCH_PATIENCE_S, session.service.request_time)
     try:
         for db in databases:
-            await _delete_in_batches(session, DeleteRange(FIRST_KEY, b"", db), MAX_KEYS_PER_ENTRY)
-    except CommandError as error:
-        reason = str(error).partition(" ")[2]
-        raise CommandError(f"UNCERTAIN the flush may have deleted only some keys: {reason}", error.code) from None
+            await delete_in_batches(store, DeleteRange(FIRST_KEY, b"", db), patience)
+    except FastKVError as error:
+        raise CommandError(f"UNCERTAIN the flush may have deleted only some keys: {error}", error.code) from None
 
 
 async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) -> bool:
     """Delete the keys in these ranges. Return False, and delete none, if they are too many for one entry."""
     session.state.wrote = True
-    kv, caller = session.service.kv, session.caller
+    kv = session.service.kv
+    caller = session.caller
     result: WriteResult | TxnResult | None
     if len(ranges) == 1:
         result = await try_service(lambda done: kv.write(caller, ranges[0], done), Status.TOO_MANY_KEYS)
@@ -101,40 +99,36 @@ async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) ->
     return result is not None
 
 
-async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: int) -> None:
-    """Delete the keys in a range, about `batch_size` per log entry.
+class _SessionStore:
+    """The `paged_deletion.Store` of a Redis client."""
 
-    Only the node times a deletion out, because it can tell that one which still waits for a checkpoint was not done.
-    """
-    request, start = Range(keys.start, keys.end, batch_size, keys_only=True, db=keys.db), keys.start
-    now = session.service.request_time
-    progressed_at = now()
-    while True:
-        try:
-            names, cursor = await _read_page(session, request)
-            # The page's last key is left to the next batch, because the key after it may be too long for a bound.
-            batch = DeleteRange(start, names[-1] if cursor else keys.end, keys.db)
-            if batch.start != batch.end and not await _delete_atomically(session, [batch]):
-                if batch_size == 1:
-                    raise CommandError("ERR the shard is deleting the keys of a split; retry afterwards")
-                await _delete_in_batches(session, batch, max(1, batch_size // 2))
-        except CommandError as error:
-            if error.code not in _TRANSIENT or now() - progressed_at >= BATCH_PATIENCE_S:
-                raise
-            # A flush needs no consistent view, and rebuilding a closed one from the history is slow.
-            request = replace(request, start=start, cursor=b"")
-            await asyncio.sleep(RETRY_S)
-            continue
-        if not cursor:
-            return
-        request, start, progressed_at = replace(request, cursor=cursor), batch.end, now()
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._kv = session.service.kv
+
+    async def scan(self, request: Range) -> Page:
+        """Read a page, within the time that a command has."""
+        with _as_service_error():
+            async with self._session.timeout(Status.TIMEOUT):
+                return await call_service(lambda done: self._kv.range(self._session.caller, request, done))
+
+    async def delete(self, request: Delete | DeleteRange, *, if_revision: int | None = None) -> WriteResult:
+        """Delete keys. Only the node times this out: it can tell that one which waits for a checkpoint was not done."""
+        self._session.state.wrote = True
+        caller = self._session.caller
+        with _as_service_error():
+            return await call_service(lambda done: self._kv.write(caller, request, done, if_revision=if_revision))
 
 
-async def _read_page(session: Session, request: Range) -> tuple[list[bytes], bytes]:
-    """Return the keys in one page of a range, and the cursor of the next page, which is empty after the last."""
-    async with session.timeout(Status.TIMEOUT):
-        page: Page = await call_service(lambda done: session.service.kv.range(session.caller, request, done))
-    return [key for key, _ in page], page.cursor
+@contextmanager
+def _as_service_error() -> Iterator[None]:
+    """Raise the CommandError for a status as a FastKVError with the same code and reason."""
+    try:
+        yield
+    except CommandError as error:
+        converted = error_for(Status[error.code], str(error).partition(" ")[2])
+        converted.code = error.code     # SHUTTING_DOWN shares its class with NO_LEADER, which is retried
+        raise converted from None
 
 
 COMMANDS = (

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.commands import databases
-from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import CommandError, encode
+from fastkv.service import paged_deletion
+from fastkv.service.results import Failure
 from tests.api.redis.client import OK, Client, parse, scanned, store
 from tests.api.redis.served import Served
 from tests.framework.clients import redis_client
@@ -105,21 +107,21 @@ def test_a_flush_in_batches_deletes_the_longest_keys(served, conn, monkeypatch):
     store(conn, ["kept"])
     store(one, [b"k" * 4095 + bytes([last]) for last in range(250, 256)])
     assert len(scanned(one, "match", b"k" * 4095 + b"*", "count", "1")) == 6
-    monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 2)
+    monkeypatch.setattr(paged_deletion, "MAX_KEYS_PER_ENTRY", 2)
     served.node.wait(databases._flush_in_batches(served.session(one), [1]))
     assert (one("dbsize"), conn("dbsize")) == (0, 1)
 
 
 def test_a_flush_in_batches_outlives_its_scan(served, conn, monkeypatch):
-    delete = databases._delete_atomically
+    delete = databases._SessionStore.delete
 
-    async def delete_slowly(session, ranges):
+    async def delete_slowly(self, batch):
         served.machine.scan_views.close()
-        return await delete(session, ranges)
+        return await delete(self, batch)
 
     store(conn, list("abcdefghij"))
-    monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
-    monkeypatch.setattr(databases, "_delete_atomically", delete_slowly)
+    monkeypatch.setattr(paged_deletion, "MAX_KEYS_PER_ENTRY", 3)
+    monkeypatch.setattr(databases._SessionStore, "delete", delete_slowly)
     monkeypatch.setattr("fastkv.service.scans.remaining_scan", lambda *_: None)      # the history has moved on
     served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
     assert conn("dbsize") == 0
@@ -127,22 +129,28 @@ def test_a_flush_in_batches_outlives_its_scan(served, conn, monkeypatch):
 
 def flush_with_failures(served: Served, monkeypatch, step: str, status: Status, calls) -> None:
     """Flush ten keys in batches, while these calls of a step fail, counted from 0."""
-    original, numbers = getattr(databases, step), count()
+    original = getattr(served.service.kv, step)
+    numbers = count()
 
-    async def unreliable(*arguments):
+    def unreliable(caller, request, done, **options):
         if next(numbers) in calls:
-            raise error_for_status(status)
-        return await original(*arguments)
+            done(Failure(status))
+        else:
+            original(caller, request, done, **options)
 
+    steps = {"range": served.service.kv.range, "write": served.service.kv.write, step: unreliable}
     store(conn := served.connect(), list("abcdefghij"))
-    monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
-    monkeypatch.setattr(databases, step, unreliable)
-    served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
+    monkeypatch.setattr(paged_deletion, "MAX_KEYS_PER_ENTRY", 3)
+    monkeypatch.setattr(served.service, "kv", SimpleNamespace(**steps))
+    try:
+        served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
+    finally:
+        monkeypatch.undo()
 
 
 @pytest.mark.parametrize(
     ("step", "status"),
-    [("_read_page", Status.TIMEOUT), ("_read_page", Status.NO_LEADER), ("_delete_atomically", Status.OVERLOADED)],
+    [("range", Status.TIMEOUT), ("range", Status.NO_LEADER), ("write", Status.OVERLOADED)],
 )
 def test_a_flush_repeats_a_batch_that_was_not_done(served, conn, monkeypatch, step, status):
     flush_with_failures(served, monkeypatch, step, status, {1, 3})
@@ -168,15 +176,25 @@ def test_a_flush_outlasts_a_slow_checkpoint(tmp_path, monkeypatch):
         assert connection.dbsize() == 0
 
 
-def test_a_flush_stops_at_a_batch_whose_outcome_is_unknown(served, monkeypatch):
-    with pytest.raises(CommandError, match="UNCERTAIN the flush"):
-        flush_with_failures(served, monkeypatch, "_delete_atomically", Status.OUTCOME_UNKNOWN, {1})
+@pytest.mark.parametrize("status", [Status.OUTCOME_UNKNOWN, Status.SHUTTING_DOWN, Status.PERMISSION_DENIED])
+def test_a_flush_that_stops_half_way_says_so(served, conn, monkeypatch, status):
+    with pytest.raises(CommandError, match="UNCERTAIN the flush may have deleted only some keys") as raised:
+        flush_with_failures(served, monkeypatch, "write", status, {1})
+    assert raised.value.code == status.name
+    assert conn("dbsize") == 8
+
+
+def test_a_flush_halves_a_batch_with_too_many_keys(served, conn, monkeypatch):
+    flush_with_failures(served, monkeypatch, "write", Status.TOO_MANY_KEYS, {1})
+    assert conn("dbsize") == 0
+    with pytest.raises(CommandError, match="only some keys: the shard is deleting the keys of a split"):
+        flush_with_failures(served, monkeypatch, "write", Status.TOO_MANY_KEYS, range(100))
 
 
 def test_a_flush_gives_up_without_progress(served, monkeypatch):
     monkeypatch.setattr(databases, "BATCH_PATIENCE_S", 0)
     with pytest.raises(CommandError, match="UNCERTAIN the flush"):
-        flush_with_failures(served, monkeypatch, "_read_page", Status.TIMEOUT, {1})
+        flush_with_failures(served, monkeypatch, "range", Status.TIMEOUT, {1})
 
 
 def test_notifications_name_their_database(served, conn):
