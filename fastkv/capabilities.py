@@ -104,6 +104,10 @@ class Capabilities:
         """A time entry can correct the offset between cluster time and Unix time."""
         self.script_flush_requests: Final = version >= 11
         """SCRIPT FLUSH is a peer request instead of a message on an internal channel."""
+        self.script_requests: Final = version >= 11
+        """A script is fetched with a peer request instead of messages on internal channels."""
+        self.page_requests: Final = version >= 11
+        """A scan's page is fetched with a peer request instead of a client connection."""
         self.gap_reports: Final = version >= 11
         """A peer can tell a report of lost messages from a message."""
         self.short_last_count_update: Final = version >= 11

@@ -45,8 +45,10 @@ from fastkv.service.shards.service import ShardService
 from fastkv.service.status_reports import StatusReports, StatusSources
 from fastkv.service.trial import Trial
 from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
+from fastkv.service.upgrade.page_connections import PageConnections
 from fastkv.service.work_queue import WorkQueue
 from fastkv.wire.peer import encode_publish
+from fastkv.wire.peer_requests import ReadPage
 from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
 
 ADMIN_PERMISSIONS = {
@@ -81,7 +83,9 @@ class NodeService:
         self.trial = Trial()
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
         self.work = WorkQueue.of(config.limits)
-        self.scans = ScanService(config, node, encoded, encryption, self.request_time, self.work)
+        self.peers = PeerRequests(links, node.ingress.request_wake)
+        self.peers.substitutes[ReadPage] = PageConnections(node, config.cluster.name, encryption)
+        self.scans = ScanService(config, node, encoded, self.peers, self.request_time, self.work)
         self.kv = KeyValueService(encoded, self.scans)
         self.catch_up = CatchUp(node, config.limits.leader_wait_ms / 1000)
         self.commands = RedisCommands(node, encoded.sink_of)
@@ -93,7 +97,6 @@ class NodeService:
         """Called when a client publishes on another node."""
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
-        self.peers = PeerRequests(links, node.ingress.request_wake)
         self.gaps = MessageGaps(
             config.node_id, lambda: node.peers.addresses, links, self.peers, node.ingress.request_wake
         )

@@ -1,12 +1,14 @@
-"""Requests about another node's Redis clients (docs/adr/0070) or for its history. They bypass the log and the leader.
+"""Requests about another node's Redis clients (docs/adr/0070), or for its history, its scripts or its scans' pages.
 
-A request is sent once. A peer is skipped if it has no link, runs an older release, or has stopped answering pings.
+They bypass the log and the leader. A request is sent once. A peer is skipped if it has no link, runs an older release,
+or has stopped answering pings.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import secrets
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, NamedTuple, Protocol
@@ -19,6 +21,11 @@ log = logging.getLogger(__name__)
 WAIT_STEP_S = 0.25
 WAIT_STEPS = 4
 """A reply is awaited in several steps, so that a stall of this node does not count against the peer."""
+SMALL_REPLY_BYTES = 64 << 10
+"""Such a reply does not wait for room on its link."""
+BACKLOG_BYTES = 1 << 20
+"""A larger reply waits while its link has more than this queued."""
+BACKLOG_POLL_S = 0.005
 
 
 class LinkState(NamedTuple):
@@ -40,13 +47,26 @@ class Links(Protocol):
     def states(self) -> dict[str, LinkState]: ...
 
 
+class Substitute(Protocol):
+    """Sends one type of request in the form that older releases understand. See `service.upgrade`."""
+
+    def is_needed(self) -> bool:
+        """Return whether the cluster may still have such a release."""
+
+    async def ask(self, peer: str, request: Any, timeout_s: float) -> PeerReply | None:
+        """Do what `PeerRequests.ask` does."""
+
+
 class PeerRequests:
     """Sends this node's requests, and passes those of its peers to `handlers`. `wake` makes the links flush."""
 
     def __init__(self, links: Links, wake: Callable[[], object]) -> None:
-        self._links, self._wake = links, wake
+        self._links = links
+        self._wake = wake
         self.handlers: dict[type[PeerRequest], Callable[[str, Any], Awaitable[PeerReply]]] = {}
         """The handler of each type of request. It receives the sender's node ID and the request."""
+        self.substitutes: dict[type[PeerRequest], Substitute] = {}
+        """For the types of request that older releases do not know."""
         self.link_listeners: list[Callable[[str], None]] = []
         """Called after the link to a peer has come up or gone down."""
         self._last_id = secrets.randbits(62)       # a late reply to an earlier process must match nothing
@@ -62,6 +82,11 @@ class PeerRequests:
     def reachable(self) -> list[str]:
         """The linked peers that are responsive."""
         return [peer for peer in self.linked if self.is_responsive(peer)]
+
+    @property
+    def responsive(self) -> list[str]:
+        """The responsive peers of any release, for a request that has a substitute."""
+        return [peer for peer in self._links.link_capabilities() if self.is_responsive(peer)]
 
     def on_link_changed(self, peer: str) -> None:
         """Notify the `link_listeners`."""
@@ -85,15 +110,19 @@ class PeerRequests:
         """Return whether a peer has a link and answers pings."""
         return self._links.is_responsive(peer)
 
-    async def ask(self, peer: str, request: PeerRequest) -> PeerReply | None:
-        """Send a request to a linked peer. Return None if no reply arrives within a second, or the link breaks."""
+    async def ask(self, peer: str, request: PeerRequest, timeout_s: float | None = None) -> PeerReply | None:
+        """Send a request to a linked peer. Return None if the link breaks, or after `timeout_s` (default: a second)."""
+        timeout_s = timeout_s or WAIT_STEPS * WAIT_STEP_S
+        substitute = self.substitutes.get(type(request))
+        if substitute is not None and substitute.is_needed():
+            return await substitute.ask(peer, request, timeout_s)
         self._last_id += 1
         key = (peer, self._last_id)
         if not self._send(peer, encode_request(self._last_id, request)):
             return None
         reply = self._replies[key] = asyncio.get_running_loop().create_future()
         try:
-            for _ in range(WAIT_STEPS):
+            for _ in range(math.ceil(timeout_s / WAIT_STEP_S)):
                 await asyncio.wait([reply], timeout=WAIT_STEP_S)
                 if reply.done() or peer not in self.linked:
                     break
@@ -105,6 +134,17 @@ class PeerRequests:
         """Send a request to all reachable peers, and return the result of `ask` for each."""
         peers = self.reachable
         return dict(zip(peers, await asyncio.gather(*(self.ask(peer, request) for peer in peers)), strict=True))
+
+    async def wait_for_room(self, peer: str, reply_bytes: int) -> None:
+        """Wait until a handler may return a reply of this size. A backlog would delay Raft, or even close the link."""
+        if reply_bytes <= SMALL_REPLY_BYTES:
+            return
+        while self._unsent_bytes(peer) > BACKLOG_BYTES:     # noqa: ASYNC110 - a link has no event for this
+            await asyncio.sleep(BACKLOG_POLL_S)
+
+    def _unsent_bytes(self, peer: str) -> int:
+        state = self.link_states.get(peer)
+        return 0 if state is None else state.unsent_bytes
 
     def receive_request(self, peer: str, kind: int, request_id: int, body: bytes) -> None:
         """Handle a PEER_REQUEST frame. Raise ValueError if it is invalid."""

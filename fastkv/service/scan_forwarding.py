@@ -1,39 +1,28 @@
 """Forwards a scan request to the node that holds its cursor.
 
 All pages of a scan come from one view, which one node holds. A load balancer may send the request for the next page to
-another node. So a cursor names its node, and any other node fetches the page from there as a client would.
+another node. So a cursor names its node, and any other node fetches the page from there.
 """
 
 from __future__ import annotations
 
 import asyncio
-import ssl
-import struct
+from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 
-from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
-from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.codes import Status
+from fastkv._core.frontend.replies import status_message
 from fastkv.errors import CursorExpired
 from fastkv.kv.scan_views import Cursor
-from fastkv.net.certificates import PEER_SERVER_NAME
-from fastkv.net.happy_eyeballs import AllFailed, race
-from fastkv.net.resolver import Resolver
-from fastkv.net.tls import NodeTls
 from fastkv.service.encoded import Deliver
-from fastkv.wire.client import (
-    ANSWER_LIMIT_BYTES,
-    CLIENT_ROLE,
-    RESERVE_CLIENT_ID,
-    ScanRequest,
-    decode_hello_reply,
-    encode_hello_body,
-)
+from fastkv.service.peer_requests import PeerRequests
+from fastkv.wire.client import ScanRequest
+from fastkv.wire.peer_requests import PeerReply, ReadPage
 
 TIMEOUT_S = 5.0
-_HEADER = struct.Struct("<IBBHQ")
-
-Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+MAX_PAGES_PER_PEER = 4
+"""How many pages a node reads, or holds until the link has room, for one peer."""
 
 
 def tag_cursor(node_id: str, cursor: bytes) -> bytes:
@@ -59,95 +48,53 @@ def remaining_scan(request: ScanRequest, cursor: bytes) -> ScanRequest | None:
         return None
     if last < request.start or (request.end and last >= request.end):
         return None
-    start, end = (request.start, last) if request.reverse else (last + b"\0", request.end)
-    return replace(request, start=start, end=end, cursor=b"", revision=revision)
+    rest = replace(request, cursor=b"", revision=revision)
+    return replace(rest, end=last) if request.reverse else replace(rest, start=last + b"\0")
 
 
 class ScanForwarder:
-    """Fetches scan pages from other nodes of the cluster."""
+    """Fetches pages from the peers, and answers their requests with `scan(body, deliver, db)`."""
 
-    def __init__(self, cluster: str, encryption: NodeTls | None = None) -> None:
-        self._cluster = cluster
-        self._encryption = encryption
-        self._names = Resolver()
-        self._tasks: set[asyncio.Task[None]] = set()
+    def __init__(self, peers: PeerRequests, scan: Callable[[bytes, Deliver, int], None]) -> None:
+        self._peers = peers
+        self._scan = scan
+        self._fetches: set[asyncio.Task[None]] = set()
+        """Their clients must get a response before the node stops."""
+        self._slots: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_PAGES_PER_PEER))
+        peers.handlers[ReadPage] = self._serve
 
-    def fetch(self, node_id: str, address: str, body: bytes, db: int, deliver: Deliver) -> None:
+    def fetch(self, node_id: str, request: ReadPage, deliver: Deliver) -> None:
         """Forward a SCAN request to the node that started the scan, and deliver its response."""
-        task = asyncio.get_running_loop().create_task(self._fetch(node_id, address, body, db, deliver))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = self._peers.spawn(self._fetch(node_id, request, deliver))
+        self._fetches.add(task)
+        task.add_done_callback(self._fetches.discard)
 
-    async def _fetch(self, node_id: str, address: str, body: bytes, db: int, deliver: Deliver) -> None:
+    async def _fetch(self, node_id: str, request: ReadPage, deliver: Deliver) -> None:
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                status, payload = await self._request(node_id, address, body, db)
+            reply = await self._peers.ask(node_id, request, TIMEOUT_S)
         except asyncio.CancelledError:
             deliver(Status.SHUTTING_DOWN, 0, 0, b"the node is shutting down")
             raise
-        except (OSError, EOFError, ValueError) as error:
-            reason = str(error) or type(error).__name__
-            status = Status.CURSOR_EXPIRED
-            payload = f"cannot reach {node_id}, which holds the view of this scan: {reason}".encode()
-        deliver(status, 0, 0, payload)
+        if reply is None:
+            text = f"cannot reach {node_id}, which holds the view of this scan; restart the scan"
+            reply = PeerReply(Status.CURSOR_EXPIRED, text.encode())
+        deliver(reply.status, 0, 0, reply.body)
 
-    async def _request(self, node_id: str, address: str, body: bytes, db: int) -> tuple[int, bytes]:
-        host, _, port = address.rpartition(":")
-        found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
-        try:
-            reader, writer = await race(
-                [partial(self._connect, node_id, numeric, int(port)) for numeric in found], _drop
-            )
-        except AllFailed as failed:
-            raise OSError(str(failed)) from None
-        try:
-            writer.write(encode_frame(Opcode.SCAN, 0, db, 1, body))
-            return await self._read_response(reader)
-        finally:
-            writer.close()
+    async def _serve(self, peer: str, request: ReadPage) -> PeerReply:
+        replies: asyncio.Queue[PeerReply] = asyncio.Queue()
 
-    async def _connect(self, node_id: str, numeric: str, port: int) -> Stream:
-        """Connect to a node and complete the HELLO handshake."""
-        reader, writer = await self._open(numeric, port)
-        try:
-            hello = encode_hello_body(CLIENT_ROLE, RESERVE_CLIENT_ID, self._cluster)
-            writer.write(encode_frame(Opcode.HELLO, 0, 0, 0, hello))
-            status, payload = await self._read_response(reader)
-            if status != Status.OK:
-                raise ConnectionRefusedError(payload.decode(errors="replace"))
-            if (found := decode_hello_reply(payload).node_id) != node_id:
-                raise ConnectionRefusedError(f"expected node {node_id} at this address, found {found}")
-        except BaseException:
-            writer.close()
-            raise
-        return reader, writer
+        def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
+            replies.put_nowait(PeerReply(status, payload or status_message(status)))
 
-    async def _open(self, numeric: str, port: int) -> Stream:
-        """Open a connection. With TLS, authenticate with this node's certificate."""
-        if self._encryption is not None:
-            await self._encryption.nodes.reload_if_changed()
-            try:
-                return await asyncio.open_connection(
-                    numeric, port, ssl=self._encryption.nodes.client, server_hostname=PEER_SERVER_NAME
-                )
-            except ssl.SSLError:
-                if not self._encryption.allow_plaintext:
-                    raise
-        return await asyncio.open_connection(numeric, port)
-
-    async def _read_response(self, reader: asyncio.StreamReader) -> tuple[int, bytes]:
-        length, _, _, status, _ = _HEADER.unpack(await reader.readexactly(FRAME_HEADER_BYTES))
-        if length > ANSWER_LIMIT_BYTES:
-            raise ValueError(f"response too large: {length} bytes")
-        return status, await reader.readexactly(length)
+        async with self._slots[peer]:
+            self._scan(request.body, deliver, request.db)
+            reply = await replies.get()
+            await self._peers.wait_for_room(peer, len(reply.body))
+        return reply
 
     async def close(self) -> None:
-        """Cancel all requests and close their connections."""
-        for task in self._tasks:
+        """Fail the requests that wait for a peer."""
+        for task in self._fetches:
             task.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks)
-
-
-def _drop(stream: Stream) -> None:
-    stream[1].close()
+        if self._fetches:
+            await asyncio.wait(self._fetches)

@@ -20,17 +20,18 @@ from fastkv._core.unix_time import shift_items
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision, error_for
 from fastkv.kv.scanner import Page
-from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.diagnostics.key_tree import KeySearch
 from fastkv.service.diagnostics.key_usage import measure_step
 from fastkv.service.encoded import Deliver, EncodedService, may_read
-from fastkv.service.principal import Caller
+from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.service.work_queue import WorkQueue
 from fastkv.shard_map import slot_of_range
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
+from fastkv.wire.peer_requests import ReadPage
 
 EXPIRY_POLL_S = 0.002
 """How often a range read checks whether the expired keys that it waits for have been deleted."""
@@ -42,12 +43,15 @@ class ScanService:
     """Authorizes and serves the reads of ranges. `request_time` is the clock for timeouts, in seconds."""
 
     def __init__(
-        self, config: NodeConfig, node: Node, encoded: EncodedService, encryption: NodeTls | None,
+        self, config: NodeConfig, node: Node, encoded: EncodedService, peers: PeerRequests,
         request_time: Callable[[], float], work: WorkQueue,
     ) -> None:  # fmt: skip
-        self._config, self._node, self._encoded, self._request_time = config, node, encoded, request_time
+        self._config = config
+        self._node = node
+        self._encoded = encoded
+        self._request_time = request_time
         self._work = work
-        self.forwarder = ScanForwarder(config.cluster.name, encryption)
+        self.forwarder = ScanForwarder(peers, partial(self.scan, UNRESTRICTED, in_turn=True))
         self.ranges = self._node.machine.ranges
         """Readers of this node's state, for a read that `confirm_range` has allowed."""
 
@@ -128,7 +132,7 @@ class ScanService:
         if member is None or not member.raft:
             deliver(Status.CURSOR_EXPIRED, 0, 0, b"the cursor's node is not in this cluster; restart the scan")
             return
-        self.forwarder.fetch(owner, member.raft, body, db, deliver)
+        self.forwarder.fetch(owner, ReadPage(db, body), deliver)
 
     def _serve_scan(
         self, request: ScanRequest, db: int, deliver: Deliver, *, blocking: bool = False, past: RangeView | None = None

@@ -1,4 +1,4 @@
-"""Encodes and decodes PEER_REQUEST and PEER_REPLY: requests about another node's clients, or for its history."""
+"""Encodes and decodes PEER_REQUEST and PEER_REPLY: requests about another node's clients, or for what only it has."""
 
 from __future__ import annotations
 
@@ -11,11 +11,21 @@ from typing import Any, NamedTuple
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 
-_UPDATE, _SYNC, _DELIVER, _COMMAND, _HISTORY, _DIAGNOSE = 1, 2, 3, 4, 5, 6
+_UPDATE = 1
+_SYNC = 2
+_DELIVER = 3
+_COMMAND = 4
+_HISTORY = 5
+_DIAGNOSE = 6
 _FLUSH_SCRIPTS = 7
+_FETCH_SCRIPT = 8
+_READ_PAGE = 9
+SHA_BYTES = 40
+"""The length of a script's name, which is its SHA-1 in hexadecimal."""
 _MAX_DIAGNOSE_BYTES = 800
 _FLUSH_REQUEST = struct.Struct("<QQ")
 _HISTORY_REQUEST = struct.Struct("<QQ")
+_DATABASE = struct.Struct("<H")
 _HISTORY_PART = struct.Struct("<QQQ")
 _ITEM = struct.Struct("<IIB")
 """The length of the name that follows, a count and a `SubscriptionKind`."""
@@ -82,7 +92,30 @@ class FlushScripts(NamedTuple):
     age_ms: int
 
 
-PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand | ReadHistory | Diagnose | FlushScripts
+class FetchScript(NamedTuple):
+    """Reply with the source of a cached script, or with KEY_NOT_FOUND."""
+
+    name: bytes
+
+
+class ReadPage(NamedTuple):
+    """Reply as to a SCAN with this body, whose cursor names the receiver. The sender has checked the permissions."""
+
+    db: int
+    body: bytes
+
+
+PeerRequest = (
+    UpdateCounts
+    | SyncCounts
+    | DeliverMessages
+    | ClientCommand
+    | ReadHistory
+    | Diagnose
+    | FlushScripts
+    | FetchScript
+    | ReadPage
+)
 
 
 class PeerReply(NamedTuple):
@@ -98,6 +131,10 @@ def encode_request(request_id: int, request: PeerRequest) -> bytes:
         return encode_frame(Opcode.PEER_REQUEST, 0, _HISTORY, request_id, _HISTORY_REQUEST.pack(*request))
     if isinstance(request, FlushScripts):
         return encode_frame(Opcode.PEER_REQUEST, 0, _FLUSH_SCRIPTS, request_id, _FLUSH_REQUEST.pack(*request))
+    if isinstance(request, FetchScript):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _FETCH_SCRIPT, request_id, request.name)
+    if isinstance(request, ReadPage):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _READ_PAGE, request_id, _DATABASE.pack(request.db) + request.body)
     if isinstance(request, Diagnose):
         return encode_frame(Opcode.PEER_REQUEST, 0, _DIAGNOSE, request_id, json.dumps(request).encode())
     items: Iterable[tuple[bytes, int, int]] = ()
@@ -119,6 +156,11 @@ def decode_request(kind: int, body: bytes) -> PeerRequest:
         return ReadHistory(*_HISTORY_REQUEST.unpack(body))
     if kind == _FLUSH_SCRIPTS and len(body) == _FLUSH_REQUEST.size:
         return FlushScripts(*_FLUSH_REQUEST.unpack(body))
+    if kind == _FETCH_SCRIPT and len(body) == SHA_BYTES:
+        return FetchScript(body)
+    if kind == _READ_PAGE and len(body) >= _DATABASE.size:
+        (db,) = _DATABASE.unpack_from(body)
+        return ReadPage(db, body[_DATABASE.size :])
     if kind == _DIAGNOSE:
         match json.loads(body) if len(body) <= _MAX_DIAGNOSE_BYTES else None:
             case [str(source), dict(arguments)]:

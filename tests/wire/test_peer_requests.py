@@ -11,6 +11,7 @@ from fastkv.wire import peer_requests as wire
 COUNTS = [wire.SubscriberCount(b"news" * kind, 3 * kind, kind) for kind in reversed(wire.SubscriptionKind)]
 UPDATE = wire.UpdateCounts(True, COUNTS)
 REQUESTS = [UPDATE, wire.SyncCounts(True), wire.DeliverMessages(), wire.ClientCommand(b"", [b"kill", b"id", b"7"])]
+REQUESTS += [wire.FetchScript(b"a" * 40), wire.ReadPage(300, b"the body of a SCAN")]
 
 
 def frame_of(request: wire.PeerRequest) -> tuple[int, bytes]:
@@ -28,6 +29,6 @@ def test_requests_round_trip(sent: wire.PeerRequest) -> None:
 def test_invalid_frames_are_rejected() -> None:
     kind, body = frame_of(UPDATE)
     truncated = [(kind, body[:end]) for end in (0, 5, 12, len(body) - 1)]
-    for invalid in [*truncated, (kind, b"\2"), (0, b"\0"), (2, body), (3, body), (4, b"\0")]:
+    for invalid in [*truncated, (kind, b"\2"), (0, b"\0"), (2, body), (3, body), (4, b"\0"), (8, b"a"), (9, b"\0")]:
         with pytest.raises(ValueError, match="invalid PEER_REQUEST"):
             wire.decode_request(*invalid)

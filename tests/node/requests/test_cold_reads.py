@@ -10,6 +10,7 @@ from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv.config import NodeConfig
 from fastkv.kv import disk_reads
 from fastkv.service.encoded import EncodedService
+from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.scans import ScanService
 from fastkv.service.work_queue import WorkQueue
@@ -22,7 +23,7 @@ from tests.reference.txn_codec import get, scan
 def scan_page(bench: Bench) -> list[Answer]:
     answers: list[Answer] = []
     encoded = EncodedService(bench.node, lambda: False)
-    scans = ScanService(NodeConfig(), bench.node, encoded, None, lambda: 0, WorkQueue(1))
+    scans = ScanService(NodeConfig(), bench.node, encoded, PeerRequests(None, lambda: None), lambda: 0, WorkQueue(1))
     scans.scan(UNRESTRICTED, encode_scan_request(ScanRequest(start=b"cold")), lambda *answer: answers.append(answer))
     return answers
 

@@ -13,8 +13,8 @@ from fastkv.errors import Moved, NoSpace, OutcomeUnknown, PreconditionFailed, To
 from fastkv.service.cross_shard import coverage
 from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
-from fastkv.service.paged_deletion import Outcome
 from fastkv.service.cross_shard.scan import PageMerge, remaining_range
+from fastkv.service.paged_deletion import Outcome
 from fastkv.service.results import Page, WriteResult
 from fastkv.shard_map import ALL_SLOTS, Shard, ShardRecord, slot_of, slot_range
 from fastkv.wire.client import encode_scan_page
