@@ -1,4 +1,4 @@
-"""Micro-benchmarks: the cost of one operation in each compiled module and in Raft.
+"""Micro-benchmarks: the cost of one operation in the log, in apply, and in code that the instruction counts omit.
 
     python -m pytest bench/micro
 
@@ -7,7 +7,7 @@ benchmarks, `--benchmark-json FILE` to save all data, and `--benchmark-verbose` 
 
 * `bench_*`: one subject per module
 * `measure`: timing; `conftest`: the table
-* `data`: deterministic keys, values and batches; `frontend`: connections on real sockets without an event loop
+* `data`: deterministic keys, values and batches
 
 A result includes the Python call if the node also makes one. If the node calls the code from compiled code, the
 benchmark does as many operations per call as possible, and the remaining call overhead of 20 to 40 ns is included.

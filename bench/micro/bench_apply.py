@@ -126,7 +126,7 @@ def bench_overwrite_of_stored_keys(measure: Measure, state: TableState, stored: 
 
 
 def bench_get(measure: Measure, state: TableState) -> None:
-    """Get a record from the active memtable as bytes. `bench_ingress` measures client reads."""
+    """Get a record from the active memtable as bytes."""
     named, get = endless_keys(), state.table.get
     records = measure.repeat(lambda: list(map(get, islice(named, ROUND_OPERATIONS))), operations=ROUND_OPERATIONS)
     assert None not in records

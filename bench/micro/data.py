@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 import struct
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from itertools import cycle, islice
@@ -123,13 +123,3 @@ class TableState:
 def statuses(results: Iterable[bytes]) -> Counter[int]:
     """Count the results by status."""
     return Counter(status for part in results for status, *_ in _RESULT.iter_unpack(part))
-
-
-def results_of(count: int) -> bytes:
-    """Return the results of `count` successful overwrites."""
-    return b"".join(_RESULT.pack(0, 0, 0, 0, revision) for revision in range(1, count + 1))
-
-
-def exhaust(made: Iterable[object]) -> None:
-    """Consume an iterator. With `map`, this makes calls without the overhead of a Python loop."""
-    deque(made, maxlen=0)

@@ -24,18 +24,18 @@ def test_all_benchmarks_pass() -> None:
     assert ended.returncode == 0, ended.stdout + ended.stderr
     passed = re.fullmatch(r"(\d+) passed in .*", ended.stdout.splitlines()[-1])
     assert passed is not None, ended.stdout
-    assert int(passed[1]) > 100
+    assert int(passed[1]) > 50
 
 
 def test_time_per_operation_is_printed() -> None:
     """Run the cheapest benchmark with timing enabled."""
-    command = [sys.executable, "-m", "pytest", "bench/micro/bench_buffer.py",
+    command = [sys.executable, "-m", "pytest", "bench/micro/bench_wal_record.py::bench_encode_header",
                "--benchmark-max-time", "0.01", "-q", "-p", "no:cacheprovider"]  # fmt: skip
     # pytest-benchmark disables timing inside a pytest-xdist worker.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST")}
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=200, env=environment)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert re.search(r"^buffer: write +1,024 +[\d.,]+ +[\d.,]+ +[\d,]+$", ended.stdout, re.MULTILINE)
+    assert re.search(r"^wal_record: encode_header +1 +[\d.,]+ +[\d.,]+ +[\d,]+$", ended.stdout, re.MULTILINE)
 
 
 def test_table_is_aligned() -> None:
