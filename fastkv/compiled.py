@@ -9,6 +9,7 @@ FASTKV_INTERPRETED=1, or in a checkout in which any has changed since the build.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
 
@@ -37,16 +38,59 @@ SOURCES = [os.path.join(place, f"{name}.py") for place, names in _BY_DIRECTORY.i
 LIBRARY = "_turn__mypyc"
 """The shared extension module that contains the code of all compiled modules."""
 _PACKAGE = os.path.dirname(__file__)
+_LIBRARY_PATH = os.path.join(_PACKAGE, LIBRARY + EXTENSION_SUFFIXES[0])
+_SETUP = os.path.join(os.pardir, "setup.py")
 
 
 def is_current() -> bool:
     """Return whether the compiled modules exist and are up to date. Timestamps are compared only in a checkout."""
-    library = os.path.join(_PACKAGE, LIBRARY + EXTENSION_SUFFIXES[0])
-    if not os.path.exists(library):
+    if not os.path.exists(_LIBRARY_PATH):
         return False
-    if not os.path.exists(os.path.join(_PACKAGE, os.pardir, "setup.py")):
-        return True
-    return max(os.path.getmtime(os.path.join(_PACKAGE, source)) for source in SOURCES) <= os.path.getmtime(library)
+    return not os.path.exists(os.path.join(_PACKAGE, _SETUP)) or not _has_changed(SOURCES)
+
+
+def needs_build() -> bool:
+    """Return whether mypyc's output may differ from the library in this checkout."""
+    return not os.path.exists(_LIBRARY_PATH) or _has_changed([*find_inputs(), "compiled.py", _SETUP])
+
+
+def find_inputs() -> set[str]:
+    """Return the listed sources and all that they import, directly or not. mypyc uses their types and constants."""
+    files = _list_modules()
+    found: set[str] = set()
+    pending = set(SOURCES)
+    while pending:
+        source = pending.pop()
+        found.add(source)
+        pending |= _find_imports(source, files) - found
+    return found
+
+
+def _find_imports(source: str, files: dict[str, list[str]]) -> set[str]:
+    """Return the package's files that a source imports. Parsing the sources would take a second longer."""
+    with open(os.path.join(_PACKAGE, source), encoding="utf-8") as file:
+        imports = re.findall(r"(?m)^ *(?:from|import) fastkv([\w.]*)(?: import (\([^)]*\)|.*))?", file.read())
+    found: set[str] = set()
+    for module, names in imports:
+        for name in re.findall(r"\w+", names) or [""]:
+            found.update(files.get(f"{module}.{name}") or files.get(module, []))
+    return found
+
+
+def _list_modules() -> dict[str, list[str]]:
+    """Return each module's source and stub, by what follows `fastkv` in its name."""
+    files: dict[str, list[str]] = {}
+    for directory, _, names in os.walk(_PACKAGE):
+        for name in names:
+            if name.endswith((".py", ".pyi")):
+                path = os.path.join(directory, name).removeprefix(_PACKAGE + os.sep)
+                module = "." + os.path.splitext(path)[0].replace(os.sep, ".")
+                files.setdefault(module.removesuffix(".__init__"), []).append(path)
+    return files
+
+
+def _has_changed(sources: list[str]) -> bool:
+    return max(os.path.getmtime(os.path.join(_PACKAGE, source)) for source in sources) > os.path.getmtime(_LIBRARY_PATH)
 
 
 IN_USE = os.environ.get("FASTKV_INTERPRETED") != "1" and is_current()

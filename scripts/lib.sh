@@ -55,6 +55,21 @@ provide() {
         die "cannot install ${packages[*]}; install it manually and retry"
 }
 
+# Where scripts/provide.sh puts the programs that are not system packages.
+CACHE=${XDG_CACHE_HOME:-${HOME:-$ROOT/build}/.cache}/fastkv
+ETCD_CACHE=$CACHE/etcd-3.5
+KUBERNETES_VERSION=1.34
+KUBERNETES_CACHE=$CACHE/kubernetes-$KUBERNETES_VERSION
+
+has_kubernetes() { [[ -x $1/kube-apiserver && -x $1/kube-controller-manager && -x $1/kubectl ]]; }
+
+# Let the tests find the programs in the cache.
+use_cached_programs() {
+    PATH=$PATH:$CACHE/bin
+    [[ ! -x $ETCD_CACHE/usr/bin/etcd ]] || PATH=$ETCD_CACHE/usr/bin:$PATH
+    ! has_kubernetes "$KUBERNETES_CACHE/bin" || export FASTKV_KUBERNETES_BIN=${FASTKV_KUBERNETES_BIN:-$KUBERNETES_CACHE/bin}
+}
+
 # Set PYTHON to the first interpreter that is new enough and has pip and venv.
 find_python() {
     local candidate
@@ -102,7 +117,9 @@ int main(void) { return 0; }' | $(_find_compiler) -x c -o /dev/null - ||
 # Print a digest of the given files and of the Python version.
 _digest() { { "$VENV/bin/python" -VV && cat "$@"; } | sha256sum | cut -d' ' -f1; }
 
-_is_built() { "$VENV/bin/python" -c 'import fastkv._core; assert fastkv.compiled.is_current()' 2>/dev/null; }
+_has_core() { "$VENV/bin/python" -c 'import fastkv._core' 2>/dev/null; }
+
+mypyc_is_current() { "$VENV/bin/python" -c 'import fastkv; assert not fastkv.compiled.needs_build()' 2>/dev/null; }
 
 PIP_INSTALL=(install --quiet --disable-pip-version-check --no-compile)
 
@@ -154,9 +171,10 @@ build_extensions() {
     return 1
 }
 
-# install_fastkv [dev|chaos|docs|postgres]: create .venv, and bring its packages and the compiled modules up to date.
+# install_fastkv [dev|chaos|docs|postgres [core]]: create .venv, and bring its packages and the compiled modules up to
+# date. With `core`, only the first build runs mypyc.
 install_fastkv() {
-    local extra=${1:-} packages sources installed='' built='' extras='' installer='' status=0
+    local extra=${1:-} only=${2:-} packages sources installed='' built='' extras='' installer='' status=0
     # Without bytecode, every process would first compile the sources of everything that it imports.
     unset PYTHONDONTWRITEBYTECODE
     "$VENV/bin/python" -c '' 2>/dev/null || {
@@ -168,7 +186,9 @@ install_fastkv() {
     sources=$(shopt -s globstar && _digest "$ROOT/setup.py" "$ROOT"/fastkv/_core/**/*.p[yx][xd])
     # The stamp holds both digests as of the last success, and the extras that are installed.
     [[ ! -r $STAMP ]] || read -r installed built extras <"$STAMP" || true
-    [[ $installed == "$packages" ]] && _is_built || built=''
+    [[ -n $built ]] || only=''
+    [[ $installed == "$packages" ]] && _has_core || built=''
+    [[ $only == core ]] || mypyc_is_current || built=''
     [[ $built == "$sources" ]] || check_prerequisites
     if [[ $installed != "$packages" ]]; then
         extras=''
@@ -184,7 +204,7 @@ install_fastkv() {
     fi
     if [[ $built != "$sources" ]]; then
         say "compiling fastkv; the first build takes about three minutes"
-        build_extensions "$ROOT" || status=1
+        FASTKV_ONLY=$only build_extensions "$ROOT" || status=1
     fi
     [[ -z $installer ]] || wait "$installer" || die "installing the dependencies failed; see pip's output above"
     [[ $status -eq 0 ]] || die "building fastkv failed; see the output above"

@@ -2,16 +2,15 @@
 # Run fastkv's checks and tests. The first run creates .venv and builds fastkv. Works from any directory.
 #
 #   scripts/test.sh [TIER] [PYTEST OPTION...]
-#   scripts/test.sh PATH... [PYTEST OPTION...]    only the tests at these paths, whatever their tier
+#   scripts/test.sh PATH... [PYTEST OPTION...]    only the tests at these paths, whatever their tier. Installs the
+#                                                 programs that they need, and interprets edited Python modules
 #
 #   (default)           the short tier: linters, type checks, unit and API tests, a sample of simulations, and
 #                       three real nodes with a killed leader. Installs no system package and needs no root
 #   --quick             the short tier without type checks and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
 #                       the executed README and quick start, the previous release, and a sample of the long tests.
-#                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
-#                       3.5 and Redis clients from Debian 13, and newer Redis and Kubernetes with micromamba, into
-#                       ~/.cache/fastkv, unless they are on PATH or FASTKV_KUBERNETES_BIN has Kubernetes' programs
+#                       Installs or names the missing programs; see scripts/provide.sh --help
 #   --integration-only  only what --integration adds
 #   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
 #
@@ -48,145 +47,29 @@ selected() { [[ " ${tiers[*]} " == *" $1 "* ]]; }
 
 # -- prerequisites -------------------------------------------------------------------------------------------------------
 
+programs=()
 if selected integration; then
-    need curl curl command -v curl
-    need git git command -v git
-    need jq jq command -v jq
-    need valgrind Valgrind command -v valgrind
-    need strace strace command -v strace
-    need fuse3 "FUSE (fusermount3 and libfuse3)" command -v fusermount3
-    need e2fsprogs mkfs.ext4 test -x /sbin/mkfs.ext4
-    need iproute2 "ip (iproute2)" command -v ip
-    need nftables "nft (nftables)" test -x /usr/sbin/nft
-    need procps "ps and pgrep" command -v pgrep
-    need groff-base "groff (groff-base)" command -v groff
-    need prometheus "Prometheus and promtool" command -v promtool
-    need redis-server "Redis (redis-server)" command -v redis-server
-    need libnghttp2-14 libnghttp2 compgen -G "/usr/lib/*/libnghttp2.so.14"
-    need nghttp2-client h2load command -v h2load
-    need haproxy HAProxy test -x /usr/sbin/haproxy
-    need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
-    need pgbouncer PgBouncer test -x /usr/sbin/pgbouncer
-    need "nodejs npm" "Node.js and npm" command -v npm
-    need "php-cli php-redis" "PHP with phpredis" php --ri redis
-    need ruby Ruby command -v ruby
-    need "chromium fonts-dejavu-core" "Chromium and a font" command -v chromium
-    need systemd systemd-analyze command -v systemd-analyze
-fi
-! selected long || need golang-go Go command -v go
-! selected long || need ruby-sidekiq Sidekiq command -v sidekiq
-! selected long || need prometheus-redis-exporter redis_exporter command -v prometheus-redis-exporter
-if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests are skipped
-    need docker.io "a Docker engine (dockerd)" command -v dockerd
-    need docker-compose docker-compose command -v docker-compose
-    need debootstrap debootstrap command -v debootstrap
-    need iptables iptables command -v iptables
-fi
-provide
-
-cache=${XDG_CACHE_HOME:-${HOME:-$ROOT/build}/.cache}/fastkv
-etcd_cache=$cache/etcd-3.5
-kubernetes_version=1.34
-kubernetes_cache=$cache/kubernetes-$kubernetes_version
-
-# from_debian_13 PREFIX PACKAGE...: unpack packages that also run on older releases, without their dependencies.
-from_debian_13() {
-    local lists=$cache/debian-13 mirror package
-    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$lists.list" -o Dir::Etc::SourceParts=/dev/null
-        -o "Dir::State::Lists=$lists" -o "Dir::Cache=$lists" -o Acquire::Languages=none -o "APT::Sandbox::User=$(id -un)")
-    # shellcheck disable=SC2016  # apt expands this
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 2>/dev/null | sed -n 1p) || true
-    [[ -n $mirror ]] || die "missing: ${*:2} of Debian 13. Unpack them into $1, or see CONTRIBUTING.md#test-tiers"
-    say "installing ${*:2} from Debian 13 into $1"
-    rm -rf "$1" "$1.partial" # an interrupted installation
-    mkdir -p "$lists/partial" "$1.partial"
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$lists.list"
-    (cd "$1.partial" && "${apt[@]}" update && "${apt[@]}" download "${@:2}") >&2 ||
-        die "cannot download ${*:2}; see CONTRIBUTING.md#test-tiers"
-    for package in "$1.partial"/*.deb; do dpkg-deb --extract "$package" "$1.partial"; done
-    rm "$1.partial"/*.deb
-    mv "$1.partial" "$1"
-}
-
-# etcd 3.5 is the reference, and Debian 13 is the first release to have it.
-provide_etcd() {
-    ! command -v etcdutl >/dev/null || [[ $(etcd --version 2>/dev/null) != *' 3.5.'* ]] || return 0
-    [[ -x $etcd_cache/usr/bin/etcd ]] || from_debian_13 "$etcd_cache" etcd-client etcd-server
-}
-
-# The sources of the Go, PHP and Ruby libraries that tests/redis/clients/ runs.
-provide_redis_clients() {
-    local package packages=(golang-github-{fzambia-sentinel,gomodule-redigo}-dev php-predis ruby-connection-pool
-        ruby-redis{,-client,-cluster-client,-clustering})
-    for package in "${packages[@]}"; do
-        [[ -d $cache/redis-clients/usr/share/doc/$package ]] || from_debian_13 "$cache/redis-clients" "${packages[@]}"
-    done
-}
-
-# nginx and Nchan are only unpacked, because their installation would start a web server.
-provide_nginx() {
-    local package prefix=$cache/nginx
-    mkdir -p /var/lib/nginx/body || die "Nchan needs the directory /var/lib/nginx/body; create it as root"
-    [[ ! -x $prefix/usr/sbin/nginx ]] || return 0
-    say "installing nginx and Nchan into $prefix"
-    rm -rf "$prefix" "$prefix.partial" # an interrupted installation
-    mkdir -p "$prefix.partial"
-    (cd "$prefix.partial" && apt-get -qq -o "APT::Sandbox::User=$(id -un)" download nginx libnginx-mod-nchan) >&2 ||
-        die "cannot download nginx and libnginx-mod-nchan. Run apt-get update, or unpack them into $prefix"
-    for package in "$prefix.partial"/*.deb; do dpkg-deb --extract "$package" "$prefix.partial"; done
-    rm "$prefix.partial"/*.deb
-    mv "$prefix.partial" "$prefix"
-}
-
-# from_conda PREFIX PACKAGE...: install programs that Debian lacks.
-from_conda() {
-    command -v micromamba >/dev/null || die "missing: ${*:2}. Install micromamba, or see CONTRIBUTING.md#test-tiers"
-    say "installing ${*:2} into $1"
-    rm -rf "$1" # an interrupted installation
-    micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}" >&2 ||
-        die "cannot install ${*:2}; see CONTRIBUTING.md#test-tiers"
-}
-
-has_kubernetes() { [[ -x $1/kube-apiserver && -x $1/kube-controller-manager && -x $1/kubectl ]]; }
-
-provide_kubernetes() {
-    ! has_kubernetes "${FASTKV_KUBERNETES_BIN:-$kubernetes_cache/bin}" || return 0
-    [[ -z ${FASTKV_KUBERNETES_BIN:-} ]] || die "FASTKV_KUBERNETES_BIN ($FASTKV_KUBERNETES_BIN) must contain" \
-        "kube-apiserver, kube-controller-manager and kubectl $kubernetes_version"
-    from_conda "$kubernetes_cache" "kubernetes-server=$kubernetes_version" "kubernetes-client=$kubernetes_version"
-}
-
-# provide_program NAME PACKAGE [PROGRAM]: put the package's PROGRAM on PATH as NAME, unless there is one.
-provide_program() {
-    ! command -v "$1" >/dev/null || return 0
-    from_conda "$cache/$1" "$2"
-    mkdir -p "$cache/bin"
-    ln -sf "$cache/$1/bin/${3:-$1}" "$cache/bin/$1"
-}
-
-PATH=$PATH:$cache/bin
-if selected integration; then
-    provide_program helm kubernetes-helm=4
+    programs+=(curl git jq valgrind strace fusermount3 mkfs.ext4 ip nft pgrep groff promtool redis-server libnghttp2)
+    programs+=(h2load haproxy postgresql pgbouncer npm php ruby chromium systemd-analyze)
+    programs+=(helm redis-clients etcd kube-apiserver)
     # Redis 7.4 is the reference, except for newer commands, and for other servers' own forms of stored data.
-    provide_program redis-server-7.4 redis-server=7.4 redis-server
-    provide_program redis-server-8.8 redis-server=8.8 redis-server
+    programs+=(redis-server-7.4 redis-server-8.8)
 fi
 if selected long; then
-    provide_program valkey-server-9.1 valkey-server=9.1 valkey-server
-    provide_nginx
-    provide_program weed seaweedfs
-    provide_program rclone rclone
-    provide_program coredns coredns
-    provide_program cnitool cni-plugins
-    provide_program actionlint actionlint
-    provide_program newest-python python=3.14 python3
+    programs+=(go sidekiq prometheus-redis-exporter)
+    programs+=(valkey-server-9.1 nginx weed rclone coredns cnitool actionlint newest-python)
+    # Only root can start an engine; without one, the Docker tests are skipped.
+    [[ $EUID -ne 0 ]] || programs+=(dockerd docker-compose debootstrap iptables)
 fi
-! selected integration || provide_redis_clients
-! selected integration || provide_etcd
-[[ ! -x $etcd_cache/usr/bin/etcd ]] || PATH=$etcd_cache/usr/bin:$PATH
-! selected integration || provide_kubernetes
-! has_kubernetes "$kubernetes_cache/bin" || export FASTKV_KUBERNETES_BIN=${FASTKV_KUBERNETES_BIN:-$kubernetes_cache/bin}
-install_fastkv dev
+[[ ${#programs[@]} -eq 0 ]] || "$ROOT/scripts/provide.sh" "${programs[@]}"
+use_cached_programs
+
+if [[ ${#tiers[@]} -gt 0 ]]; then
+    install_fastkv dev
+else # mypyc takes a minute, and the sources run at once
+    install_fastkv dev core
+    mypyc_is_current || export FASTKV_INTERPRETED=1
+fi
 
 cd "$ROOT"
 export PATH="$VENV/bin:$PATH"
@@ -231,6 +114,22 @@ run_pytest() {
     [[ $status -eq 0 || $status -eq 5 ]]
 }
 
+# with_needed_programs COMMAND...: run tests. If they lack programs, pytest only lists those, and runs again with them.
+with_needed_programs() {
+    local list=$ROOT/build/missing-programs.$$ missing program
+    local options=("${options[@]}" "--missing-programs=$list")
+    "$@" || return
+    [[ -e $list ]] || return 0
+    mapfile -t missing <"$list"
+    rm "$list"
+    for program in "${missing[@]}"; do
+        scripts/provide.sh "$program" || say "the tests that need $program cannot run"
+    done
+    use_cached_programs
+    unset 'options[-1]'
+    "$@"
+}
+
 # -- the steps -----------------------------------------------------------------------------------------------------------
 
 chosen="not interpreted"
@@ -241,6 +140,14 @@ lint() {
     step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/{fastkv,healthcheck} \
         deploy/helm/fastkv/files/*.sh
     step "tidy" python scripts/tidy.py
+}
+
+# cython-lint would start pycodestyle once for each file, which takes most of its time. One run does the same checks.
+lint_cython() {
+    local ignored status=0
+    ignored=$(python -c 'from cython_lint.cython_lint import PYCODESTYLE_CODES as codes; print(*codes, sep=",")') || return
+    pycodestyle --filename='*.pyx,*.pxd,*.pxi' --ignore="$ignored" --max-line-length=120 fastkv || status=1
+    cython-lint --no-pycodestyle fastkv && return "$status"
 }
 
 short_tests() {
@@ -305,7 +212,7 @@ background_steps() {
     step "tests on interpreted sources" interpreted_tests tests
     if selected integration; then
         step "build of the previous release" python -m tests.fixtures.checkouts
-        step "cython-lint" cython-lint fastkv
+        step "cython-lint" lint_cython
         step "lint and types of the console" scripts/lint-console.sh
         step "branch coverage of Raft" raft_coverage
     fi
@@ -319,8 +226,8 @@ background_steps() {
 }
 
 if [[ ${#paths[@]} -gt 0 ]]; then
-    step "tests" run_pytest -m "$chosen" "${paths[@]}"
-    step "tests on interpreted sources" interpreted_tests "${paths[@]}"
+    step "tests" with_needed_programs run_pytest -m "$chosen" "${paths[@]}"
+    step "tests on interpreted sources" with_needed_programs interpreted_tests "${paths[@]}"
 else
     ! selected short || lint
     ! selected integration || step "tests that need a quiet machine" quiet_tests

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import os
 import re
-import shutil
 import subprocess
 import tempfile
 from collections import Counter
@@ -17,6 +16,7 @@ from hypothesis import HealthCheck, settings
 
 from fastkv import compiled
 from fastkv.config import PostgresSettings
+from tests.programs import SEARCH_PATH, describe_missing, find_missing
 from tests.storage.postgres.engines import LMDB, Engine
 from tests.storage.postgres.server import PASSWORD, Server
 from tests.tiers import TIERS, has_no_short_test, tier_of
@@ -31,6 +31,13 @@ settings.load_profile("fastkv")
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", action="append", choices=TIERS, help="run only this tier; may be repeated")
     parser.addoption("--no-skips", action="store_true", help="fail a test that would be skipped, as a release does")
+    parser.addoption(
+        "--missing-programs", type=Path, help="if the tests lack programs, list those in this file and run nothing"
+    )
+
+
+def pytest_configure() -> None:
+    os.environ["PATH"] = SEARCH_PATH
 
 
 def refuse_skip(node, report):
@@ -81,14 +88,22 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if item not in others]
 
 
+@pytest.hookimpl(tryfirst=True)     # xdist reports the tests in its own hook
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if listing := session.config.getoption("missing_programs"):
+        missing = {Path(program).name for item in session.items for program in find_missing(item)}
+        if missing:
+            listing.write_text("".join(f"{name}\n" for name in sorted(missing)))
+            session.items.clear()
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if compiled.IN_USE and item.get_closest_marker("interpreted"):
         pytest.skip("it replaces a part of what is compiled: FASTKV_INTERPRETED=1")
-    for program in (program for marker in item.iter_markers("needs") for program in marker.args):
-        if shutil.which(program) is None:
-            # A tier must not pass without its tests.
-            report = pytest.fail if item.config.getoption("tier") else pytest.skip
-            report(f"{program} is not installed: scripts/test.sh --integration installs or names it")
+    if missing := find_missing(item):
+        # A tier must not pass without its tests.
+        report = pytest.fail if item.config.getoption("tier") else pytest.skip
+        report(describe_missing(missing[0]))
 
 
 @pytest.fixture(scope="session", autouse=True)

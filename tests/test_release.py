@@ -56,7 +56,7 @@ def test_every_supported_python_gets_a_server_wheel():
     minors = [name.rpartition(".")[2] for name in project["project"]["classifiers"] if "Python :: 3." in name]
     assert project["tool"]["cibuildwheel"]["build"] == f"cp3{{{','.join(minors)}}}-manylinux_*"
     assert project["project"]["requires-python"] == f">=3.{minors[0]}"
-    assert f"newest-python python=3.{minors[-1]} " in (ROOT / "scripts/test.sh").read_text()
+    assert f"newest-python python=3.{minors[-1]} " in (ROOT / "scripts/provide.sh").read_text()
 
 
 @pytest.mark.long

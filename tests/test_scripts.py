@@ -69,9 +69,10 @@ def test_bash_can_parse_the_script(path: Path) -> None:
     subprocess.run(["bash", "-n", str(path)], check=True)
 
 
-@pytest.mark.parametrize(
-    "name", ["benchmark.sh", "chaos-test.sh", "docs.sh", "fuzz.sh", "start-cluster.sh", "stop-cluster.sh", "test.sh"]
-)
+@pytest.mark.parametrize("name", [
+    "benchmark.sh", "chaos-test.sh", "docs.sh", "fuzz.sh", "provide.sh", "start-cluster.sh", "stop-cluster.sh",
+    "test.sh",
+])  # fmt: skip
 def test_help_needs_nothing_and_builds_nothing(name: str, bare: Path) -> None:
     result = subprocess.run(
         [str(ROOT / "scripts" / name), "--help"], env={"PATH": str(bare)}, capture_output=True, text=True, check=True
@@ -151,8 +152,11 @@ record() { echo "$1" >> "$(dirname "$0")/calls"; }
 case "$*" in
     -VV) echo 'Python 3.99' ;;
     *tomllib*) echo pip.whl; echo cython ;;
+    *needs_build*) exit "${MYPYC_STATUS:-0}" ;;
     *'pip install'*) record "pip ${*: -1}"; exit "${PIP_STATUS:-0}" ;;
-    *build_ext*) record build; printf '%s\\n' '[ 9/20] a' '[10/20] b' 'a detail'; exit "${BUILD_STATUS:-0}" ;;
+    *build_ext*)
+        record "build${FASTKV_ONLY:+ $FASTKV_ONLY}"
+        printf '%s\\n' '[ 9/20] a' '[10/20] b' 'a detail'; exit "${BUILD_STATUS:-0}" ;;
 esac
 """
 
@@ -195,6 +199,13 @@ def test_only_what_has_changed_is_installed_or_built(bare: Path, project: Path) 
     assert calls("install_fastkv dev") == {"build"}
     change("pyproject.toml")
     assert calls("install_fastkv dev") == {"pip cython", "pip .[dev]", "build"}
+    edited = "export MYPYC_STATUS=1"
+    assert calls(f"{edited}; install_fastkv dev core") == set()
+    change("fastkv/_core/codes.pyx")
+    assert calls(f"{edited}; install_fastkv dev core") == {"build core"}
+    assert calls(f"{edited}; install_fastkv dev") == {"build"}
+    (project / ".venv/fastkv-stamp").unlink()
+    assert "build" in calls("install_fastkv dev core"), "the first build is complete"
 
 
 def test_a_build_shows_its_progress(bare: Path, project: Path) -> None:
@@ -215,15 +226,19 @@ def test_a_failed_installation_is_not_remembered(bare: Path, project: Path, fail
     assert not (project / ".venv/fastkv-stamp").exists()
 
 
-def run_test_script(bare: Path, project: Path, *arguments: str) -> tuple[subprocess.CompletedProcess[str], list[str]]:
-    """Run scripts/test.sh with tools that only record their calls; pytest fails if given `--fail`."""
-    for name in ("grep", "mkdir", "mktemp", "nproc", "paste"):
+def run_test_script(
+    bare: Path, project: Path, *arguments: str, also: str = ""
+) -> tuple[subprocess.CompletedProcess[str], list[str]]:
+    """Run scripts/test.sh with tools that record their calls and run `also`; pytest fails if given `--fail`."""
+    for name in ("grep", "ln", "mkdir", "mktemp", "nproc", "paste"):
         (bare / name).symlink_to(str(shutil.which(name)))
     assert bash("install_fastkv dev", bare).returncode == 0
     record = project / "tools"
     for name in ("python", "ruff", "shellcheck", "mypy"):
         add(project / ".venv/bin", name, f"""[[ $1 != -VV ]] || {{ echo 'Python 3.99'; exit; }}
-            [[ $1 == -c ]] || echo "{name} $*" >> {record}; [[ $* != *--fail ]]""")
+            [[ $1 == -c ]] || echo "{name} $*" >> {record}
+            {also}
+            [[ $* != *--fail ]]""")
     (project / "tests/raft").mkdir(parents=True)
     command = [str(project / "scripts/test.sh"), *arguments]
     done = subprocess.run(command, cwd=project, env={"PATH": str(bare)}, capture_output=True, text=True, check=False)
@@ -240,7 +255,40 @@ def test_the_short_tier_needs_no_other_program(bare: Path, project: Path) -> Non
 def test_a_path_runs_only_those_tests(bare: Path, project: Path) -> None:
     done, calls = run_test_script(bare, project, "tests/raft", "-k", "tests")
     assert done.returncode == 0, done.stderr
-    assert calls == [f"python -m pytest -q -m not interpreted {project}/tests/raft -k tests"]
+    [call] = calls
+    assert call.startswith(f"python -m pytest -q -m not interpreted {project}/tests/raft -k tests --missing-programs=")
+
+
+@pytest.mark.parametrize("has_micromamba", [True, False])
+def test_a_path_gets_only_the_programs_that_it_lacks(bare: Path, project: Path, has_micromamba: bool) -> None:
+    if has_micromamba:
+        add(bare, "micromamba", f'echo "${{*: -1}}" >> {bare}/asked')
+    lacks_redis = 'last=${*: -1}; [[ $last != --missing-programs=* ]] || echo redis-server-7.4 > "${last#*=}"'
+    done, calls = run_test_script(bare, project, "tests/raft", also=lacks_redis)
+    assert done.returncode == 0, done.stderr
+    assert calls[1:] == [f"python -m pytest -q -m not interpreted {project}/tests/raft"]
+    if has_micromamba:
+        assert (bare / "asked").read_text() == "redis-server=7.4\n"
+    else:
+        assert "Install micromamba" in done.stderr
+
+
+def test_a_path_runs_edited_modules_without_mypyc(bare: Path, project: Path) -> None:
+    edited = '[[ $* != *needs_build* ]] || exit 1; [[ $1 == -c ]] || echo "interpreted=$FASTKV_INTERPRETED"'
+    done, calls = run_test_script(bare, project, "tests/raft", also=edited)
+    assert "interpreted=1" in done.stdout
+    assert [call.split()[2] for call in calls] == ["pytest"]
+
+
+@pytest.mark.long
+def test_the_hash_tests_lack_only_the_reference(bare: Path, tmp_path: Path) -> None:
+    listing = tmp_path / "missing"
+    tests = "tests/core/redis/commands/test_hashes_and_sets.py"
+    command = [sys.executable, "-m", "pytest", f"--missing-programs={listing}", tests]
+    environ = {"PATH": str(bare), "XDG_CACHE_HOME": str(tmp_path)}
+    done = subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert "no tests ran" in done.stdout
+    assert listing.read_text() == "redis-server-7.4\n"
 
 
 def test_a_failed_step_fails_the_run_also_in_the_background(bare: Path, project: Path) -> None:

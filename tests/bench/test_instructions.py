@@ -21,7 +21,7 @@ def test_no_count_has_grown(tmp_path):
     recorded = json.loads(instructions.RECORDED.read_text()).get(instructions.python_build())
     if recorded is None:
         pytest.skip(f"no counts for Python {instructions.python_build()}: run bench.cluster.instructions --record")
-    assert compiled.IN_USE
+    assert compiled.IN_USE, "run `python setup.py build_ext --inplace`"
 
     def is_low_enough(load, role, count):
         return count <= TOLERANCE * recorded[load][role]

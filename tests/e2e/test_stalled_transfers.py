@@ -15,7 +15,7 @@ import pytest
 
 import fastkv
 from fastkv.chaos.node import merge_settings
-from tests.api.redis.real_redis import installed
+from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import Import, everything, running_redis
 from tests.cli.in_process import run
 from tests.e2e.redis_collections import raw_redis
@@ -223,7 +223,7 @@ def test_a_standby_survives_stalls(tmp_path: Path) -> None:
             assert all(kv.get(f"bulk/{number}").value == VALUE for number in range(count))
 
 
-@installed
+@both_installed
 def test_a_follower_of_redis_survives_stalls(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path, settings=SHORT_LOGS) as cluster,

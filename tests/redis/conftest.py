@@ -31,7 +31,7 @@ def nodes(cluster: Cluster) -> Iterator[list[redis.Redis]]:
 @pytest.fixture(scope="session")
 def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install ioredis and node-redis beside copies of the test programs, and return the directory."""
-    assert shutil.which("npm"), "npm is not installed: scripts/test.sh --integration installs or names it"
+    assert shutil.which("npm"), "npm is not installed: run `scripts/provide.sh npm`"
     directory = tmp_path_factory.mktemp("node")
     for program in Path(__file__).parent.glob("*.mjs"):
         shutil.copy(program, directory)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, both_installed
 from tests.redis.cluster_port import HOST, announced, redis_cli, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
@@ -34,7 +34,7 @@ def cluster_command(port: int, *arguments: object):
         return client.execute_command("CLUSTER", *arguments)
 
 
-@installed
+@both_installed
 @pytest.mark.needs("redis-cli")
 def test_redis_loads_the_backup_of_redis_cli(ports: list[int], tmp_path: Path) -> None:
     assert "[OK] Backup created" in redis_cli("--cluster", "backup", f"{HOST}:{ports[1]}", tmp_path)

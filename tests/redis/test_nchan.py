@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -17,14 +16,15 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from tests.framework.clients import redis_client, wait_for_port
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
+from tests.programs import CACHE
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 HOST = "127.0.0.1"
 PATIENCE_S = 60
 HAPROXY = "/usr/sbin/haproxy"
-UNPACKED = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "fastkv/nginx/usr")
-"""Where scripts/test.sh unpacks nginx and the module."""
+UNPACKED = CACHE / "nginx/usr"
+"""Where scripts/provide.sh unpacks nginx and the module."""
 NGINX = str(UNPACKED / "sbin/nginx")
 NGINX_CONFIG = """
 load_module {unpacked}/lib/nginx/modules/ngx_nchan_module.so;

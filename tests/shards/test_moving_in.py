@@ -6,12 +6,12 @@ import pytest
 import redis
 
 from fastkv.chaos.ports import HOST, free_ports
-from tests.api.redis.real_redis import installed
+from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import Import, running_redis
 from tests.framework.cluster import eventually
 from tests.shards.deployment import LOW
 
-pytestmark = [pytest.mark.e2e, installed]
+pytestmark = [pytest.mark.e2e, both_installed]
 
 
 def test_each_cluster_gets_the_keys_and_slots_of_its_primary(deployment):

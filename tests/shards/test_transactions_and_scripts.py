@@ -12,7 +12,7 @@ import pytest
 
 from fastkv.chaos.ports import HOST, free_ports
 from tests.api.redis.client import OK, Client
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, both_installed
 from tests.framework.cluster import eventually
 from tests.shards.deployment import LOW, MIDDLE, Deployment, cluster_port
 
@@ -133,7 +133,7 @@ def real(tmp_path_factory):
         yield ports
 
 
-@installed
+@both_installed
 @pytest.mark.parametrize("pipelined", [False, True])
 def test_transactions_have_the_replies_of_redis(ours, real, pipelined):
     def replies(ports):
@@ -142,7 +142,7 @@ def test_transactions_have_the_replies_of_redis(ours, real, pipelined):
     assert replies(ours) == replies(real)
 
 
-@installed
+@both_installed
 def test_a_transaction_across_slots_is_reported_even_if_a_watched_key_has_changed(ours, real):
     """Redis replies nil, because it has stopped queueing. The client would repeat what can never succeed."""
     commands = ["watch {b}", "set {b} 1", "multi", "set {b} 2", "set {c} 1", "exec"]
@@ -158,14 +158,14 @@ def test_a_transaction_continues_in_its_own_slot_after_a_script(ours):
         assert replies[-2:] == [[1, 3, 2], b"2"]
 
 
-@installed
+@both_installed
 @pytest.mark.parametrize("commands", SCRIPTS)
 def test_scripts_have_the_replies_and_effects_of_redis(ours, real, commands):
     commands = [*commands, "mget {b} {b}1", "mget {c} {c}1 {c}2"]
     assert start_conversation(ours, commands) == start_conversation(real, commands)
 
 
-@installed
+@both_installed
 @pytest.mark.parametrize("command", [
     ("eval", BOTH, 1, "{b}", "{b}", "{a}"),
     ("eval", CROSSING, 0, "{b}", "{a}"),
@@ -214,7 +214,7 @@ AROUND_A_SPLIT = [
 ]
 
 
-@installed
+@both_installed
 @pytest.mark.long
 def test_a_split_between_queueing_and_exec_has_the_replies_of_redis(deployment, tmp_path):
     def replies(port, new_port, split):

@@ -11,7 +11,7 @@ import fastkv
 from fastkv.chaos.cluster import addresses_of
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.cli.import_export import import_command
-from tests.api.redis.real_redis import installed
+from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import Import, is_paused, running_redis
 from tests.e2e.redis_collections import raw_redis
 from tests.framework.clients import redis_client
@@ -152,7 +152,7 @@ def test_a_client_does_not_fail_over_to_another_cluster(reused_address):
     assert theirs.health()["keys"] == 0
 
 
-@installed
+@both_installed
 @pytest.mark.long
 def test_a_follower_does_not_fail_over_to_another_cluster(reused_address):
     ours, theirs = reused_address
@@ -167,7 +167,7 @@ def test_a_follower_does_not_fail_over_to_another_cluster(reused_address):
     assert theirs.health()["keys"] == 0
 
 
-@installed
+@both_installed
 def test_a_cutover_refuses_another_redis_than_the_one_that_is_followed(site):
     node = site.o.leader()
     with running_redis() as followed, running_redis() as other, redis_client(node) as copy:
@@ -181,7 +181,7 @@ def test_a_cutover_refuses_another_redis_than_the_one_that_is_followed(site):
         copy.flushall()
 
 
-@installed
+@both_installed
 @pytest.mark.long
 def test_a_follower_that_waited_for_its_snapshot_does_not_report_the_cutover_of_another_redis(site):
     node = site.o.leader()

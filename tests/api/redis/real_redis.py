@@ -10,12 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.programs import find_program
 from tests.reference.resp import encode as request
 from tests.reference.resp import read_reply
 
 REFERENCE = "redis-server-7.4"
 """The release whose replies a node gives."""
-installed = pytest.mark.needs(REFERENCE, "redis-server")
+installed = pytest.mark.needs(REFERENCE)
+both_installed = pytest.mark.needs(REFERENCE, "redis-server")
+"""For tests that also run the system's Redis or its tools."""
 
 REDIS_8, VALKEY_9 = "redis-server-8.8", "valkey-server-9.1"
 NEWER_SERVERS = [pytest.param(name, marks=[pytest.mark.long, pytest.mark.needs(name)]) for name in (REDIS_8, VALKEY_9)]
@@ -31,7 +34,7 @@ class RealRedis:
         path = directory / "redis.sock"
         stores = ["--save", "", "--databases", str(databases), "--dir", str(directory)]
         self._process = subprocess.Popen(
-            [program, "--port", "0", "--unixsocket", path, *stores, *options],
+            [find_program(program), "--port", "0", "--unixsocket", path, *stores, *options],
             stdout=subprocess.PIPE,
             text=True,
         )

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterator
@@ -13,9 +14,10 @@ from contextlib import closing
 from pathlib import Path
 
 from fastkv.api.redis.dispatch import COMMANDS
-from tests.api.redis.real_redis import RealRedis
+from tests.api.redis.real_redis import REFERENCE, RealRedis
 from tests.core.redis.differential import parse
 from tests.core.redis.local import LocalEngine
+from tests.programs import find_program
 
 PAGE = Path(__file__).parents[3] / "docs" / "redis.md"
 TABLE = re.compile(r"(?<=<!-- generated: unsupported -->\n).*?(?=<!-- end -->)", re.DOTALL)
@@ -57,5 +59,9 @@ def derive(text: str, redis: RealRedis) -> str:
 
 
 if __name__ == "__main__":
+    try:
+        find_program(REFERENCE)
+    except FileNotFoundError as error:
+        sys.exit(str(error))
     with tempfile.TemporaryDirectory() as directory, closing(RealRedis(Path(directory))) as real:
         PAGE.write_text(derive(PAGE.read_text(), real))

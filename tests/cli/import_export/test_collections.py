@@ -21,7 +21,7 @@ from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespCl
 from fastkv.config import Limits
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from tests.api.redis.real_redis import installed, redis_7_0
+from tests.api.redis.real_redis import both_installed, redis_7_0
 from tests.cli.import_export.command import run
 from tests.e2e.redis_collections import contents, fill, raw_redis
 from tests.framework.cluster import Cluster, Node, running_cluster
@@ -58,7 +58,7 @@ def test_an_export_is_imported_whole_and_only_once(node: Node, call: Any) -> Non
     assert contents(call) == expected
 
 
-@installed
+@both_installed
 @pytest.mark.parametrize("source", ["unix://{}/redis.sock", "{}/dump.rdb"])
 def test_collections_are_imported_from_redis(node: Node, call: Any, tmp_path: Path, source: str) -> None:
     with closing(redis_7_0(tmp_path)), raw_redis(f"unix://{tmp_path}/redis.sock") as real:

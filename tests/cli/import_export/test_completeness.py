@@ -17,13 +17,13 @@ from fastkv.cli.import_export.extra_keys import PAGE_KEYS
 from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.client import AsyncClient, connect
-from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
+from tests.api.redis.real_redis import RealRedis, both_installed, redis_7_0
 from tests.cli.in_process import run
 from tests.e2e.redis_collections import raw_redis
 from tests.fixtures.features import PASSWORD
 from tests.framework.cluster import Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("complete imports")]
+pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.xdist_group("complete imports")]
 
 DATABASES = (0, 1, 2)
 LIBRARY = b"#!lua name=billing\nredis.register_function('charge', function() end)"

@@ -14,7 +14,7 @@ from fastkv.cli import cli
 from fastkv.client import Client, Item, SyncScan
 from fastkv.errors import Compacted
 from fastkv.testing import TemporaryCluster
-from tests.api.redis.real_redis import installed, redis_7_0
+from tests.api.redis.real_redis import both_installed, redis_7_0
 from tests.framework.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-databases")]
@@ -159,7 +159,7 @@ def test_entries_of_missing_or_invalid_databases_are_refused(cluster: TemporaryC
     assert contents(cluster) == {1: {b"a": b"v"}}
 
 
-@installed
+@both_installed
 def test_the_databases_of_redis_are_kept_apart(cluster: TemporaryCluster, tmp_path: Path) -> None:
     stored = {0: {b"a": b"0"}, 2: {LONG: b"2"}}
     url = f"unix://{tmp_path}/redis.sock"

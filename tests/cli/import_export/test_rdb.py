@@ -17,11 +17,11 @@ from fastkv.cli.import_export.collection_reader import CollectionReader
 from fastkv.cli.import_export.rdb import read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.wire.resp import ReplyError
-from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
+from tests.api.redis.real_redis import RealRedis, both_installed, redis_7_0
 from tests.e2e.redis_collections import raw_redis
 from tests.framework.cluster import eventually
 
-pytestmark = installed
+pytestmark = both_installed
 
 LONG = "x" * 10_000
 

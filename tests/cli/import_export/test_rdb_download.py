@@ -22,14 +22,14 @@ import fastkv
 from fastkv.cli import cli
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, installed, redis_7_0, request
+from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, both_installed, redis_7_0, request
 from tests.cli.import_export.command import fastkv as fastkv_command
 from tests.cli.import_export.command import run
 from tests.e2e.redis_collections import DEADLINE_MS, contents, fill, raw_redis
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.storage.postgres.server import PASSWORD
 
-pytestmark = [pytest.mark.e2e, installed, pytest.mark.needs("redis-cli"), pytest.mark.xdist_group("cli-rdb")]
+pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.needs("redis-cli"), pytest.mark.xdist_group("cli-rdb")]
 each_server = pytest.mark.parametrize("program", ["redis-server", *NEWER_SERVERS])
 
 ABORTED = "backup transfer aborted"

@@ -10,13 +10,13 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from fastkv.client import connect
 from fastkv.net.ca import CertificateAuthority
-from tests.api.redis.real_redis import installed, redis_7_0
+from tests.api.redis.real_redis import both_installed, redis_7_0
 from tests.cli.import_export.command import fastkv
 from tests.cli.import_export.following import running_redis
 from tests.cli.in_process import run
 from tests.framework.cluster import eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, installed]
+pytestmark = [pytest.mark.e2e, both_installed]
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from fastkv.cli import cli
 from fastkv.cli.import_export.resp_client import Connection
-from tests.api.redis.real_redis import installed
+from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import running_redis
 from tests.e2e.redis_collections import contents
 from tests.framework.cluster import Node
@@ -23,7 +23,7 @@ def run(node: Node, source: str, *entries: dict[str, Any]) -> str:
     return CliRunner().invoke(cli, words, input="\n".join(map(json.dumps, entries)), catch_exceptions=False).stdout
 
 
-@installed
+@both_installed
 def test_no_collection_needs_a_transaction(node: Node, call: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(Connection, "transaction")
     with running_redis() as source:

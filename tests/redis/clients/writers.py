@@ -17,11 +17,12 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from tests.framework.cluster import eventually
+from tests.programs import CACHE
 from tests.redis.queues.packages import provide
 
 PROGRAMS = Path(__file__).parent / "programs"
-DEBIAN_LIBRARIES = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "fastkv/redis-clients/usr/share")
-"""Where scripts/test.sh unpacks the libraries for Go, PHP and Ruby."""
+DEBIAN_LIBRARIES = CACHE / "redis-clients/usr/share"
+"""Where scripts/provide.sh unpacks the libraries for Go, PHP and Ruby."""
 PATIENCE_S = 90
 
 
@@ -51,7 +52,7 @@ LIBRARIES = {
 
 def _unpacked(name: str) -> str:
     path = DEBIAN_LIBRARIES / name
-    assert path.is_dir(), f"{path} not found: scripts/test.sh --integration installs it"
+    assert path.is_dir(), f"{path} not found: run `scripts/provide.sh redis-clients`"
     return str(path)
 
 

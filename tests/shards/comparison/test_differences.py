@@ -9,7 +9,7 @@ import pytest
 
 from fastkv.chaos.polling import PATIENCE_S
 from fastkv.chaos.ports import HOST, free_ports
-from tests.api.redis.real_redis import installed
+from tests.api.redis.real_redis import both_installed
 from tests.framework.clients import wait_for_port
 from tests.shards.comparison import listed
 from tests.shards.comparison.facts import SLOW_TOOLS, TOOLS, Reader, list_requests
@@ -71,7 +71,7 @@ def test_the_page_lists_the_same_differences():
 
 
 @pytest.mark.e2e
-@installed
+@both_installed
 def test_shards_without_replicas(deployment):
     pair = Pair(deployment, 1)
     subcommands = {each[0].decode().upper() for each in pair.redis["a1"]("COMMAND INFO cluster")[0][-1]}
@@ -81,7 +81,7 @@ def test_shards_without_replicas(deployment):
 
 @pytest.mark.e2e
 @pytest.mark.long
-@installed
+@both_installed
 @pytest.mark.needs("redis-cli", "prometheus-redis-exporter")
 @pytest.mark.parametrize("state", CHANGES)
 def test_shards_with_replicas(deployment, state):

@@ -26,7 +26,7 @@ PASSWORD = "not a secret"
 def programs() -> Path:
     """Return Debian's directory for the newest release's programs."""
     found = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
-    assert found, "PostgreSQL is not installed: scripts/test.sh does that"
+    assert found, "PostgreSQL is not installed: run `scripts/provide.sh postgresql`"
     return found[-1]
 
 

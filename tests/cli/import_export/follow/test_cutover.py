@@ -9,12 +9,12 @@ import pytest
 
 from fastkv.cli.import_export.follow import cutover
 from fastkv.cli.import_export.follow.deadlines import HOLD_MS
-from tests.api.redis.real_redis import NEWER_SERVERS, VALKEY_9, installed
+from tests.api.redis.real_redis import NEWER_SERVERS, VALKEY_9, both_installed
 from tests.cli.import_export.follow.faults import before_the_pause, fail_in_the_pause
 from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, run, running_redis
 from tests.framework.cluster import Node, eventually
 
-pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
+pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.xdist_group("cli-follow")]
 
 
 def test_writers_stay_paused_and_following_cannot_start_again(node: Node, source: Source, call: Any) -> None:

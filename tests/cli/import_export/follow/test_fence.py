@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from fastkv.chaos.ports import free_ports
-from tests.api.redis.real_redis import NEWER_SERVERS, installed
+from tests.api.redis.real_redis import NEWER_SERVERS, both_installed
 from tests.cli.import_export.follow.faults import before_the_pause, fail_in_the_pause
 from tests.cli.import_export.following import (
     PATIENCE_S,
@@ -25,7 +25,7 @@ from tests.cli.import_export.following import (
 )
 from tests.framework.cluster import Node, eventually
 
-pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
+pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.xdist_group("cli-follow")]
 
 
 def view(sentinel: Source, name: str) -> str:

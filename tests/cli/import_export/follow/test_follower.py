@@ -15,14 +15,14 @@ import pytest
 
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from fastkv.net.ca import CertificateAuthority
-from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, REFERENCE, VALKEY_9, installed
+from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, REFERENCE, VALKEY_9, both_installed
 from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, finish, run, running_redis
 from tests.e2e.redis_collections import DEADLINE_MS, fill, raw_redis
 from tests.framework.cluster import Node, eventually
 from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import Forwarder
 
-pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
+pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.xdist_group("cli-follow")]
 long = pytest.mark.long
 
 CHANGES = f"""

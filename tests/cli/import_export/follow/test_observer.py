@@ -8,11 +8,11 @@ import signal
 import pytest
 import redis
 
-from tests.api.redis.real_redis import NEWER_SERVERS, installed
+from tests.api.redis.real_redis import NEWER_SERVERS, both_installed
 from tests.cli.import_export.following import PATIENCE_S, Import, Source, running_redis, running_replica
 from tests.framework.cluster import Node, eventually
 
-pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
+pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.xdist_group("cli-follow")]
 
 
 @pytest.mark.parametrize("program", ["redis-server", *NEWER_SERVERS])

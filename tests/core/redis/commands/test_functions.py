@@ -9,8 +9,8 @@ import pytest
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.frontend.acl import Grants
 from fastkv.service.principal import Caller
-from tests.api.redis.real_redis import redis_7_0
-from tests.core.redis.differential import DATABASES, Comparison, Parsed, installed, kind_only, parse
+from tests.api.redis.real_redis import both_installed, redis_7_0
+from tests.core.redis.differential import DATABASES, Comparison, Parsed, kind_only, parse
 from tests.core.redis.local import LIMITS, LocalEngine
 from tests.seeds import seeds
 
@@ -54,7 +54,7 @@ def by_name(reply):
     return Parsed(reply.kind, sorted(reply.value, key=repr)) if reply.kind == b"*" else reply
 
 
-@installed
+@both_installed
 @pytest.mark.parametrize("seed", seeds(8))
 def test_replies_are_those_of_redis(tmp_path, seed):
     with closing(redis_7_0(tmp_path, DATABASES)) as server:     # Redis 7.4.7 crashes in one of these flushes
@@ -64,7 +64,7 @@ def test_replies_are_those_of_redis(tmp_path, seed):
         comparison.finish()
 
 
-@installed
+@both_installed
 def test_each_server_restores_the_dump_of_the_other(real_redis):
     redis = LocalEngine()
     redis("function", "load", library(body="return 7", before="--[[" + "compressible " * 20 + "]]"))
