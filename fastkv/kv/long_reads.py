@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -28,7 +27,7 @@ class LongReads:
 
     def __init__(self, table: Table, disk_reader: DiskReader) -> None:
         self._table, self._disk_reader = table, disk_reader
-        self._queue: deque[_Read] = deque()
+        self._queue: list[_Read] = []      # compiled code tests a list much faster than a deque
         self._running: tuple[FrozenKeyspace, Fiber] | None = None
         self._ticket = 0
         table.read_later = self.submit
@@ -66,7 +65,7 @@ class LongReads:
         table.work, frozen.work = table.work + frozen.work, 0
         if has_ended:
             self._release()
-            self._queue.popleft().done(fiber.result)
+            self._queue.pop(0).done(fiber.result)
         elif frozen.fetch_queue:
             table.fetch_queue.extend(frozen.take_fetch_queue())
             self._ticket = self._disk_reader.request_fetch()
@@ -75,7 +74,7 @@ class LongReads:
         """End all reads with `status`, and release the frozen state."""
         self._release()
         while self._queue:
-            self._queue.popleft().fail(status)
+            self._queue.pop(0).fail(status)
 
     def _release(self) -> None:
         if self._running is not None:

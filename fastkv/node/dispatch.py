@@ -20,7 +20,8 @@ def handle_frame(
 
     `is_alone` means that nothing else has arrived with it on its connection.
     """
-    if node_id in node.parts.members.wrong_disk_ids:
+    ignored = node.parts.members.wrong_disk_ids
+    if len(ignored) > 0 and node_id in ignored:
         return
     node.parts.host.count_ticks()
     if opcode == _APPEND:

@@ -94,12 +94,11 @@ class Node:
             or (pending & _WRITES != 0 and not parts.batcher.should_delay(parts.ticks.now))
             or (pending & _READS != 0 and parts.reads.can_start)
             or (pending & _COMMANDS != 0 and not self.commands.is_delaying)
-            or parts.command_leader.can_run
-            or parts.applier.can_apply
+            or (self.raft.leader_state is not None and (parts.command_leader.can_run or self.time.is_entry_due))
+            or (self.raft.apply_paused and parts.applier.can_apply)
             or parts.reads.can_serve
             or self.machine.long_reads.can_advance
             or (self.watches.has_backlog and not self.machine.is_applying)
-            or self.time.is_entry_due
             or self._maintenance.can_start_checkpoint
             or len(self.outbox) > 0
         )

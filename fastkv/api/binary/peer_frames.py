@@ -52,7 +52,7 @@ class PeerFrames:
 
     def handle(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes, is_alone: bool) -> None:
         """Handle a frame. `is_alone` means that nothing else has arrived with it on its connection."""
-        if node_id != self._sender:
+        if node_id is not self._sender:     # cheaper than !=, and an equal name only takes the longer way
             self._sender_bytes = self.received_bytes().get(node_id, 0)
             self._sender = node_id
         self._sender_bytes += len(body)
