@@ -13,9 +13,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NoReturn, Self, TypeVar
 
-from fastkv.chaos.cluster import Cluster
-from fastkv.chaos.node import Node
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.cluster import Cluster
+from fastkv.chaos.local.node import Node
+from fastkv.chaos.local.polling import eventually
 
 Found = TypeVar("Found")
 

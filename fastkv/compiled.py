@@ -14,10 +14,10 @@ import sys
 from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
 
 _BY_DIRECTORY = {
-    "": "capabilities raft_log_types",
     "api/binary": "peer_frames",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",
+    "model": "capabilities raft_log_types",
     "node": "components dispatch interfaces maintenance node peers ready_handler",
     "node/clocks": "cluster_time idle outages peer_clocks ticks",
     "node/cluster": "eligibility gossip hash_check members",
@@ -26,7 +26,7 @@ _BY_DIRECTORY = {
     "node/requests": "admission auth_guard batching long_work pending_writes reads recent_reads sequencer "
     "staleness watches write_path",
     "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
-    "progress quorum raft read_index ready thrifty unstable",
+    "deferred_followers progress quorum raft read_index ready unstable",
     "server": "client_memory peer_link scheduler stall_monitor ticker",
     "service": "key_value request_metrics results",
     "storage/wal": "format index wal",
@@ -35,7 +35,7 @@ _BY_DIRECTORY = {
 }
 SOURCES = [os.path.join(place, f"{name}.py") for place, names in _BY_DIRECTORY.items() for name in names.split()]
 """Paths relative to the package."""
-LIBRARY = "_turn__mypyc"
+LIBRARY = "_compiled__mypyc"
 """The shared extension module that contains the code of all compiled modules."""
 _PACKAGE = os.path.dirname(__file__)
 _LIBRARY_PATH = os.path.join(_PACKAGE, LIBRARY + EXTENSION_SUFFIXES[0])

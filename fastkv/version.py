@@ -1,6 +1,6 @@
 """The release version, and the range of protocol versions that this release supports.
 
-`fastkv.capabilities` lists what each protocol version can do. docs/upgrades.md describes the versions and the
+`fastkv.model.capabilities` lists what each protocol version can do. docs/upgrades.md describes the versions and the
 compatibility guarantees.
 """
 

@@ -13,7 +13,7 @@ import tempfile
 
 import fastkv
 from fastkv import compiled
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 TIMEOUT_S = 120
 

@@ -11,30 +11,19 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
-LEAVES = {
-    "capabilities", "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream",
-    "raft_log_types", "rdb", "redaction", "shard_map", "support", "version",
-}  # fmt: skip
+LEAVES = {"codec", "config", "errors", "model", "rdb", "support", "version"}
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "rdb": set(),
-    "shard_map": {"support"},
-    "_core": {"rdb", "shard_map"},
     "support": set(),
     "version": set(),
-    "capabilities": {"_core", "version"},
     "compiled": set(),
-    "raft_log_types": {"_core"},
-    "extensions": set(),
-    "codec": {"_core", "extensions"},
+    "model": {"_core", "support", "version"},
+    "_core": {"model", "rdb"},
+    "codec": {"_core", "support"},
     "errors": {"codec"},
-    "lookalikes": set(),
-    "redaction": set(),
-    "file_kinds": set(),
-    "config": {"errors", "lookalikes", "rdb", "redaction", "version"},
-    "nonblocking_stream": set(),
-    "logging_setup": {"nonblocking_stream", "config", "redaction"},
-    "raft": {"_core", "raft_log_types", "support"},
+    "config": {"errors", "rdb", "support", "version"},
+    "raft": {"_core", "model", "support"},
     "storage": {"_core", *LEAVES},
     "wire": {"_core", *LEAVES},
     "kv": {"_core", "wire", *LEAVES},
@@ -47,7 +36,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "client": {"_core", "net", "wire", *LEAVES},
     "loadgen": {"_core", "client", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
-    "cli": {"_core", "chaos", "client", "extensions", "loadgen", "net", "offline", "server", "wire", *LEAVES},
+    "import_export": {"client", "wire", *LEAVES},
+    "cli": {"_core", "chaos", "client", "import_export", "loadgen", "net", "offline", "server", "wire", *LEAVES},
     "testing": {"chaos", "cli", "client", "errors"},
     "__init__": {"client", "compiled", "errors", "version"},
     "__main__": {"cli"},
@@ -59,8 +49,8 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 
 RAFT_MAY_IMPORT = {
     "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
-    "fastkv._core.codes", "fastkv._core.marks", "fastkv.support.invariants",
-    "fastkv._core.log.entry", "fastkv.raft_log_types", "itertools", "json", "math", "operator", "random", "typing",
+    "fastkv._core.codes", "fastkv._core.marks", "fastkv.support.invariants", "fastkv._core.log.entry",
+    "fastkv.model.raft_log_types", "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip
 """Everything that consensus may know of: no clock, no sockets, no files, no threads."""
 

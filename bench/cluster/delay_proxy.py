@@ -1,4 +1,4 @@
-"""Run proxies that add a fixed delay between all nodes, using `fastkv.chaos.proxy`.
+"""Run proxies that add a fixed delay between all nodes, using `fastkv.chaos.injection.proxy`.
 
     python -m bench.cluster.delay_proxy --delay-ms 5 node-1=9101:9001 node-2=9102:9002
 
@@ -13,7 +13,7 @@ import signal
 import sys
 from itertools import permutations
 
-from fastkv.chaos.proxy import Links, Rule, precise_loop
+from fastkv.chaos.injection.proxy import Links, Rule, precise_loop
 
 
 def main() -> int:

@@ -16,7 +16,7 @@ from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, running
 from bench.compare.etcd import Etcd
 from bench.processes import Servers, temporary_servers
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 SETTLE_S = 5.0
 """Long enough for start-up work to finish."""

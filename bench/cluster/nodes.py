@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.processes import Servers, temporary_servers
-from fastkv.chaos.cluster import agreed_leader
-from fastkv.chaos.node import Settings, merge_settings
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.cluster import agreed_leader
+from fastkv.chaos.local.node import Settings, merge_settings
+from fastkv.chaos.local.ports import free_ports
 from fastkv.config import load_config
 from fastkv.config.settings import RaftSettings
 from tests.framework.cluster import Cluster, Node

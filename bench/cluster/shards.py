@@ -22,7 +22,7 @@ from pathlib import Path
 from statistics import median
 
 from bench.cluster import common
-from fastkv.shard_map import SLOT_COUNT, slot_of
+from fastkv.model.shard_map import SLOT_COUNT, slot_of
 from tests.framework.cluster import Node
 from tests.shards.deployment import HIGH, LOW, Deployment
 from tests.shards.load import Caller, fill_hot_set

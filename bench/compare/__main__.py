@@ -22,8 +22,8 @@ from bench.compare.loads import Data, Load
 from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError, Measurement, System
 from bench.processes import Servers
-from fastkv.chaos.cluster import ClusterError
-from fastkv.chaos.polling import WaitTimeoutError
+from fastkv.chaos.local.cluster import ClusterError
+from fastkv.chaos.local.polling import WaitTimeoutError
 
 SYSTEMS: dict[str, type[System]] = {
     system.name: system

@@ -10,7 +10,7 @@ from bench.compare import redis_benchmark
 from bench.compare.loads import Data, Load
 from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 SOURCES = Path(__file__).parents[1] / "baseline"
 

@@ -19,7 +19,7 @@ from bench.compare.grpc import field, framed
 from bench.compare.loads import TRANSACTION_KEYS, Data, Load
 from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 MEMBERS = 3
 FILL_BATCH = 1000

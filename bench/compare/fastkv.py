@@ -11,7 +11,7 @@ from bench.compare import wrk
 from bench.compare.loads import Data, Load
 from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
-from fastkv.chaos.node import Settings
+from fastkv.chaos.local.node import Settings
 
 NODES = 3
 

@@ -8,7 +8,7 @@ from bench.compare import redis_benchmark
 from bench.compare.fastkv import FastKV
 from bench.compare.loads import Data, Load
 from bench.compare.system import Measurement
-from fastkv.chaos.node import Settings
+from fastkv.chaos.local.node import Settings
 
 
 class FastKVResp(FastKV):

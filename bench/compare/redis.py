@@ -11,7 +11,7 @@ from bench.compare import redis_benchmark
 from bench.compare.loads import Data, Load
 from bench.compare.system import Measurement
 from bench.processes import Servers
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 MAX_CLIENTS = 16_384
 

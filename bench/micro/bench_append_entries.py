@@ -9,7 +9,7 @@ from bench.micro.measure import Measure
 from fastkv._core.codes import FRAME_HEADER_BYTES
 from fastkv._core.log.append_entries import encode_append, fill, parse_append
 from fastkv._core.log.entry import EntryBatch
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 
 TERM = 3
 MAX_BYTES = 1 << 20

@@ -9,9 +9,9 @@ import pytest
 
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
-from fastkv._core.redis.collection import MemoryPages
-from fastkv._core.redis.tree import Tree, open_tree
-from fastkv._core.redis.tree_node import PageStore
+from fastkv._core.redis.collections.collection import MemoryPages
+from fastkv._core.redis.collections.tree import Tree, open_tree
+from fastkv._core.redis.collections.tree_node import PageStore
 
 ITEMS = 10_000
 BATCH = 256

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from bench.cluster.nodes import Nodes
 from fastkv._core.loadgen.histogram import Histogram
-from fastkv.chaos.polling import WaitTimeoutError, until
+from fastkv.chaos.local.polling import WaitTimeoutError, until
 
 Reply = TypeVar("Reply")
 

@@ -33,7 +33,7 @@ from typing import Any, Self
 
 import orjson
 
-from fastkv.chaos import decompose
+from fastkv.chaos.checks import decompose
 from fastkv.chaos.operations import FOREVER, FUNCTIONS, UNSEEN, Operation
 from fastkv.errors import FastKVError
 

@@ -16,32 +16,32 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from fastkv.chaos.chart import draw
-from fastkv.chaos.cluster import ClusterError
-from fastkv.chaos.compactor import Compactor
-from fastkv.chaos.convergence import check_convergence
-from fastkv.chaos.etcd_adapter import EtcdAdapter, why_unavailable
-from fastkv.chaos.faults import FAULTS, FaultContext, FaultStep
+from fastkv.chaos.checks.convergence import check_convergence
+from fastkv.chaos.checks.linearizability import Verdict
+from fastkv.chaos.checks.queue_checker import check_queues, read_queue_history
+from fastkv.chaos.checks.run_checker import RunResult, check_run, missing_coverage
+from fastkv.chaos.checks.watch_checker import WatchLog
+from fastkv.chaos.display.chart import draw
+from fastkv.chaos.display.progress import Progress
+from fastkv.chaos.display.report import check_history
+from fastkv.chaos.display.timeline import timeline
 from fastkv.chaos.history import Recorder, read_history
-from fastkv.chaos.keys import name_of
-from fastkv.chaos.linearizability import Verdict
+from fastkv.chaos.injection.faults import FAULTS, FaultContext, FaultStep
+from fastkv.chaos.injection.namespaces import NamespaceNetwork
+from fastkv.chaos.injection.network import Network, PrerequisiteError, ProxyNetwork
+from fastkv.chaos.local.cluster import ClusterError
+from fastkv.chaos.local.polling import WaitTimeoutError
 from fastkv.chaos.monitor import ClusterMonitor
-from fastkv.chaos.namespaces import NamespaceNetwork
-from fastkv.chaos.network import Network, PrerequisiteError, ProxyNetwork
 from fastkv.chaos.operations import Operation
-from fastkv.chaos.polling import WaitTimeoutError
-from fastkv.chaos.progress import Progress
-from fastkv.chaos.queue_checker import check_queues, read_queue_history
-from fastkv.chaos.queue_workload import QueueWorkload
-from fastkv.chaos.report import check_history
-from fastkv.chaos.run_checker import RunResult, check_run, missing_coverage
 from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES, schedule
-from fastkv.chaos.timeline import timeline
-from fastkv.chaos.watch_checker import WatchLog
-from fastkv.chaos.watchers import Watchers
-from fastkv.chaos.workload import HOT_DATABASES, HOT_PREFIX, Workload
+from fastkv.chaos.workloads.compactor import Compactor
+from fastkv.chaos.workloads.etcd_adapter import EtcdAdapter, why_unavailable
+from fastkv.chaos.workloads.keys import name_of
+from fastkv.chaos.workloads.queue_workload import QueueWorkload
+from fastkv.chaos.workloads.watchers import Watchers
+from fastkv.chaos.workloads.workload import HOT_DATABASES, HOT_PREFIX, Workload
 
 HISTORY = "history.jsonl"
 QUEUE_HISTORY = "queues.jsonl"

@@ -10,10 +10,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from fastkv.chaos.cluster import Cluster, agreed_leader
-from fastkv.chaos.network import Network
-from fastkv.chaos.node import NO_RESPONSE, Node
-from fastkv.chaos.polling import until
+from fastkv.chaos.injection.network import Network
+from fastkv.chaos.local.cluster import Cluster, agreed_leader
+from fastkv.chaos.local.node import NO_RESPONSE, Node
+from fastkv.chaos.local.polling import until
 
 KIB = 1024
 LOG_BYTES = 64 * KIB

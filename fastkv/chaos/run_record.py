@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from fastkv.chaos import resources
-from fastkv.chaos.convergence import Convergence
-from fastkv.chaos.queue_checker import QueueReport
-from fastkv.chaos.workload import OperationSample
+from fastkv.chaos.checks.convergence import Convergence
+from fastkv.chaos.checks.queue_checker import QueueReport
+from fastkv.chaos.workloads.workload import OperationSample
 
 
 class InjectedFault(NamedTuple):

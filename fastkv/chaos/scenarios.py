@@ -10,7 +10,7 @@ import random
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from fastkv.chaos.faults import FAULTS, FaultStep
+from fastkv.chaos.injection.faults import FAULTS, FaultStep
 
 KIB = 1024
 

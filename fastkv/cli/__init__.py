@@ -27,7 +27,7 @@ from typing import Any
 
 import click
 
-from fastkv.extensions import DISABLING_VARIABLE
+from fastkv.support.extensions import DISABLING_VARIABLE
 from fastkv.version import __version__
 
 EPILOG = "Exit status: 0 done, 1 failed, 2 usage error, 3 not found, 4 no leader or unreachable, 5 outcome unknown."

@@ -12,10 +12,10 @@ import click
 from click.core import ParameterSource
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.import_export.expiry import LATEST_S
 from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
+from fastkv.import_export.formats.expiry import LATEST_S
 
 SECRET_BYTES = 32
 ADMIN = "admin"

@@ -19,10 +19,10 @@ from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 from fastkv.cli.scope import Scope, shard_scope
 
 if TYPE_CHECKING:
-    from fastkv.chaos.queue_checker import QueueReport
-    from fastkv.chaos.report import Report
+    from fastkv.chaos.checks.queue_checker import QueueReport
+    from fastkv.chaos.checks.run_checker import RunResult
+    from fastkv.chaos.display.report import Report
     from fastkv.chaos.run import RunPlan
-    from fastkv.chaos.run_checker import RunResult
 
 MODES = {
     "random-failures": "Kill, pause, restart and replace nodes, and make links slow, lossy or half-open.",
@@ -92,8 +92,8 @@ def _run_mode(
     *, pop_recovery: bool,
 ) -> None:  # fmt: skip
     require_server()
-    from fastkv.chaos import namespaces
-    from fastkv.chaos.network import PrerequisiteError
+    from fastkv.chaos.injection import namespaces
+    from fastkv.chaos.injection.network import PrerequisiteError
     from fastkv.chaos.run import RunPlan
 
     seed = random.randrange(SEED_LIMIT) if seed is None else seed
@@ -133,7 +133,7 @@ def _execute(plan: RunPlan) -> RunResult:
     """Execute the run on a new event loop. Raises KeyboardInterrupt on Ctrl-C or SIGTERM."""
     import uvloop
 
-    from fastkv.chaos.progress import Progress
+    from fastkv.chaos.display.progress import Progress
     from fastkv.chaos.run import run
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
@@ -198,9 +198,9 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
       fastkv chaos check history.jsonl
       fastkv chaos check history.jsonl --json
     """
+    from fastkv.chaos.checks.queue_checker import check_queues, is_queue_history, read_queue_history
+    from fastkv.chaos.display.report import check_history
     from fastkv.chaos.history import HistoryError, read_history
-    from fastkv.chaos.queue_checker import check_queues, is_queue_history, read_queue_history
-    from fastkv.chaos.report import check_history
 
     try:
         if history.is_file() and is_queue_history(history):     # a pipe can be read only once

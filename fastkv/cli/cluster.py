@@ -43,7 +43,7 @@ from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
-from fastkv.shard_map import MAX_SHARDS
+from fastkv.model.shard_map import MAX_SHARDS
 
 DEFAULT_DATA_DIR = str(DEFAULT_CLUSTER["cluster"]["data_dir"])
 MAX_NODES = 99

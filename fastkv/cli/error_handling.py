@@ -18,7 +18,7 @@ from typing import NoReturn, TextIO
 import click
 
 from fastkv.cli.output import Exit, escape_unencodable, print_error
-from fastkv.redaction import HIDDEN, redact
+from fastkv.support.redaction import HIDDEN, redact
 
 STANDARD_ERROR = 2
 ESCAPED = "fastkv-escaped"

@@ -6,8 +6,8 @@ from importlib.util import find_spec
 
 import click
 
-from fastkv import extensions
 from fastkv.cli.output import Exit, fail
+from fastkv.support import extensions
 
 SERVER_PACKAGES = {
     "argon2": "argon2-cffi",

@@ -8,9 +8,9 @@ import time
 
 import click
 
-from fastkv.cli.json_codec import dumps
 from fastkv.cli.output import as_fields, escape_bytes, on_terminal
 from fastkv.client import Client, Item, SyncScan
+from fastkv.support.json_codec import dumps
 
 
 class TtlLookup:

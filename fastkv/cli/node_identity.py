@@ -19,7 +19,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Opcode, Status
 from fastkv.errors import FastKVError
-from fastkv.shard_map import Shard
+from fastkv.model.shard_map import Shard
 from fastkv.wire.client import RESERVE_CLIENT_ID
 from fastkv.wire.shards import STANDBY
 

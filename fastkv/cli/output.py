@@ -13,11 +13,11 @@ from typing import Any, NoReturn
 import click
 
 from fastkv.cli.hints import hint_for
-from fastkv.cli.json_codec import dumps
 from fastkv.codec import escape
 from fastkv.codec import escape_bytes as escape_bytes
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
-from fastkv.redaction import redact
+from fastkv.support.json_codec import dumps
+from fastkv.support.redaction import redact
 
 COLUMN_GAP = "  "
 COVERED_SHARD = "fastkv.covered_shard"

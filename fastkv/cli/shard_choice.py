@@ -16,7 +16,7 @@ from fastkv.cli.scope import declaration_of
 from fastkv.client import AsyncClient, Client
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError
-from fastkv.shard_map import Shard
+from fastkv.model.shard_map import Shard
 from fastkv.wire.shards import Ask, Description
 
 _CHOICE = "fastkv.shard_choice"

@@ -14,13 +14,13 @@ import click
 from fastkv.cli.client_factory import connect
 from fastkv.cli.error_handling import discard_output
 from fastkv.cli.item_format import item_fields
-from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import data_options
 from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_error
 from fastkv.cli.raw_args import ExecCommand
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.subprocesses import encode_variable, run, until_stopped
 from fastkv.client import Change, ClientClosed
+from fastkv.support.json_codec import dumps
 
 
 @click.command(cls=ExecCommand)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from fastkv.lookalikes import explain, find_lookalike
-from fastkv.redaction import quote, redact
+from fastkv.support.lookalikes import explain, find_lookalike
+from fastkv.support.redaction import quote, redact
 
 DEFAULT_PORT = 9001
 DEFAULT_ENDPOINT = f"localhost:{DEFAULT_PORT}"

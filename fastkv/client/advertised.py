@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from fastkv.client.addresses import Address
-from fastkv.shard_map import Shard
+from fastkv.model.shard_map import Shard
 
 
 class Location(NamedTuple):

@@ -47,8 +47,8 @@ from fastkv.errors import (
     WrongCluster,
     error_for,
 )
+from fastkv.model.shard_map import Shard
 from fastkv.net.happy_eyeballs import AllFailed
-from fastkv.shard_map import Shard
 from fastkv.wire.client import encode_get
 
 FOLLOW_UP_LINGER_S = 1.0

@@ -12,7 +12,7 @@ from fastkv.client.router import Route, Router, gather_all
 from fastkv.client.scan import Scan
 from fastkv.codec import FrameFlag, Status
 from fastkv.errors import Sharded
-from fastkv.shard_map import slot_of_range
+from fastkv.model.shard_map import slot_of_range
 from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_page, split_scan_page
 
 MORE = b"more"

@@ -20,7 +20,7 @@ from fastkv.errors import (
     TooLarge,
     Unsupported,
 )
-from fastkv.shard_map import slot_of, slot_of_range
+from fastkv.model.shard_map import slot_of, slot_of_range
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import decode_outcome, encode_reads
 

@@ -23,7 +23,7 @@ from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
 from fastkv.codec import Consistency, Kind, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, Moved, OutcomeUnknown, ProtocolError
-from fastkv.shard_map import Shard, missing_slots, resolve, slot_of
+from fastkv.model.shard_map import Shard, missing_slots, resolve, slot_of
 from fastkv.wire.shards import Ask, Description
 
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from fastkv.extensions import DISABLING_VARIABLE, INSTALLED
+from fastkv.support.extensions import DISABLING_VARIABLE, INSTALLED
 
 COMPILED = INSTALLED and os.environ.get(DISABLING_VARIABLE) != "1"
 """Whether this process uses the compiled codec."""

@@ -32,8 +32,8 @@ from fastkv.config.settings import (
 from fastkv.config.validation import Origins, fit_default_limits, fit_defaults_to_memory, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
-from fastkv.lookalikes import describe, explain, is_invisible
-from fastkv.redaction import quote
+from fastkv.support.lookalikes import describe, explain, is_invisible
+from fastkv.support.redaction import quote
 
 ENVIRONMENT = {
     "config": "KV_CONFIG",

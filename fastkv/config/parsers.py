@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from decimal import ROUND_CEILING, Decimal
 from typing import Any
 
-from fastkv.lookalikes import explain, find_invisible, find_lookalike
-from fastkv.redaction import HIDDEN, quote
+from fastkv.support.lookalikes import explain, find_invisible, find_lookalike
+from fastkv.support.redaction import HIDDEN, quote
 
 SIZES: dict[str, int] = {
     "b": 1,

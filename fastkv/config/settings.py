@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 
 from fastkv.config.fields import OFF, integer, optional_path, setting
 from fastkv.config.parsers import Rule, clean_text, read_host, read_verbatim
-from fastkv.lookalikes import find_lookalike
 from fastkv.rdb.target import normalize_target
+from fastkv.support.lookalikes import find_lookalike
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, REDIS_VERSION
 
 KIB = 1024
@@ -305,7 +305,7 @@ class RaftSettings:
         True,
         Rule(
             bool,
-            "Whether followers that the majority does not need receive entries in batches, which saves CPU and disk "
+            "Whether to defer followers that the majority does not need: they get batches, which saves CPU and disk "
             "syncs. If another node stalls, requests wait for up to two fifths of a heartbeat interval.",
         ),
     )

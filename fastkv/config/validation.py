@@ -14,7 +14,7 @@ from fastkv.config.memory_budget import REQUEST_SHARES, SETTING_SHARES, MemoryBu
 from fastkv.config.settings import APPENDS_PER_ITERATION, AUTO, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
-from fastkv.redaction import quote
+from fastkv.support.redaction import quote
 
 ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""

@@ -17,8 +17,8 @@ import yaml
 
 from fastkv.config.names import name_hint
 from fastkv.errors import ConfigError
-from fastkv.lookalikes import describe, explain, find_lookalike, is_invisible
-from fastkv.redaction import HIDDEN, redact
+from fastkv.support.lookalikes import describe, explain, find_lookalike, is_invisible
+from fastkv.support.redaction import HIDDEN, redact
 
 FILE_LIMIT_BYTES = 1 << 20
 NULL_SPELLINGS = ("", "~", "null", "Null", "NULL")

@@ -25,7 +25,7 @@ from fastkv._core.codes import (
 )
 from fastkv._core.key_set import EVERY_DB, KeySet
 from fastkv._core.log.command import prefix_end
-from fastkv.capabilities import EXTENDED_USERS_MIN_VERSION, capabilities_of
+from fastkv.model.capabilities import EXTENDED_USERS_MIN_VERSION, capabilities_of
 
 ADMIN = "admin"
 """The built-in role with every permission."""

@@ -17,7 +17,6 @@ from fastkv._core.codes import MAX_BYTES_PER_ENTRY, Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.limits import RequestLimits
 from fastkv._core.state.apply import SLICE_WORK, Table
-from fastkv.capabilities import UNKNOWN, Capabilities
 from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.checkpointer import Checkpointer, CheckpointPolicy
 from fastkv.kv.disk_reads import DiskReader
@@ -26,7 +25,8 @@ from fastkv.kv.range_reads import RangeReaders
 from fastkv.kv.scan_views import ScanViews
 from fastkv.kv.scanner import Scanner
 from fastkv.kv.store import HistoryStore, Store, StoreMeta
-from fastkv.raft_log_types import Segment
+from fastkv.model.capabilities import UNKNOWN, Capabilities
+from fastkv.model.raft_log_types import Segment
 
 
 class StateMachine:

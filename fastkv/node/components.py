@@ -5,11 +5,11 @@ from __future__ import annotations
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
-from fastkv._core.redis.command_ingress import CommandIngress
+from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.engine import Engine
-from fastkv.capabilities import capabilities_of
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
+from fastkv.model.capabilities import capabilities_of
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.idle import IdleTracker
 from fastkv.node.clocks.ticks import Ticks

@@ -15,11 +15,12 @@ from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.limits import RequestLimits
-from fastkv._core.redis.command_ingress import Pending
+from fastkv._core.redis.connection.command_ingress import Pending
 from fastkv._core.state.leases import Leases
-from fastkv.capabilities import Capabilities
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import Store
+from fastkv.model.capabilities import Capabilities
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.cluster.admin import AdminCallback, Request
 from fastkv.node.components import Components
 from fastkv.node.interfaces import Host, NodeParameters
@@ -31,7 +32,6 @@ from fastkv.node.replication.log_inspect import read_page
 from fastkv.node.status import NodeStatus, build_status, measure_lags
 from fastkv.raft import Leadership, Member, Message, Raft
 from fastkv.raft.messages import BUSY
-from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
 
 _MAX_READIES: Final = 8

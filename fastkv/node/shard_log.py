@@ -11,13 +11,13 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.state.shards.shard_state import copy_entries
 from fastkv._core.state.shards.slots import Slots
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.shard_map import ShardRecord
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.replication.log_inspect import read_page
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import LEADER, Membership, NotLeader, Overloaded, Raft, Transferring
-from fastkv.shard_map import ShardRecord
 from fastkv.wire.shards import Entries
 
 ENTRIES_BYTES = 1 << 20

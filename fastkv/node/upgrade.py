@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv.capabilities import Capabilities, capabilities_of
+from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.redis.pending_batch import BlockedCommand, PendingBatch
 from fastkv.raft import Raft

@@ -22,9 +22,9 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from fastkv.errors import BadBackup, StorageError
+from fastkv.model.shard_map import Shard, field, format_slots, missing_slots
 from fastkv.offline.backup_files import SUFFIX, Received
 from fastkv.offline.destinations import SET_PREFIX, Destination
-from fastkv.shard_map import Shard, field, format_slots, missing_slots
 from fastkv.storage.backup_contents import Contents
 from fastkv.storage.lineage import Lineage
 

@@ -27,8 +27,8 @@ from fastkv._core.state.leases import Leases
 from fastkv.codec.record import TTL_FLAG, Record, decode_record
 from fastkv.errors import BackupExists, NoSpace, RestoreRefused, StorageError
 from fastkv.kv.auth import AuthDocument
+from fastkv.model.shard_map import ALL_SLOTS
 from fastkv.offline.bbolt_writer import write_bbolt
-from fastkv.shard_map import ALL_SLOTS
 from fastkv.storage.backup_contents import read_file_contents
 from fastkv.storage.backup_file import PART_SUFFIX, verify_backup
 from fastkv.storage.backup_format import Backup, Progress, Stage, rename_no_replace, silent_stage

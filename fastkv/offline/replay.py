@@ -12,8 +12,8 @@ from fastkv.errors import RestoreRefused
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
+from fastkv.model.raft_log_types import Segment
 from fastkv.offline.new_store import open_store
-from fastkv.raft_log_types import Segment
 from fastkv.storage.backup_format import Progress
 
 HISTORY_BYTES = 1 << 20

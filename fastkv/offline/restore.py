@@ -32,11 +32,12 @@ from typing import Any
 import lmdb
 from xxhash import xxh3_64_intdigest
 
-from fastkv.capabilities import capabilities_of
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
-from fastkv.file_kinds import BBOLT, identify_file
 from fastkv.kv.store import StoreFull, StoreMeta
+from fastkv.model.capabilities import capabilities_of
+from fastkv.model.raft_log_types import Segment
+from fastkv.model.shard_map import ShardStage
 from fastkv.node.clocks.cluster_time import LAG_MARGIN_MS
 from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
@@ -50,8 +51,6 @@ from fastkv.offline.replay import Replay
 from fastkv.offline.shard_restore import mark_restored
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
-from fastkv.raft_log_types import Segment
-from fastkv.shard_map import ShardStage
 from fastkv.storage.archive_read import ArchivedLog, find_runs
 from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
@@ -65,6 +64,7 @@ from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, re
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, read_origin, write_origin
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
+from fastkv.support.file_kinds import BBOLT, identify_file
 
 BUMP = 1_000_000_000
 """Added to the index and the revision: more writes than any cluster makes between its last backup and its loss."""

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import BadBackup, StorageError
+from fastkv.model.shard_map import ALL_SLOTS
 from fastkv.offline.backup_files import Received, file_prefix
 from fastkv.offline.backup_sets import INCOMPLETE_MANIFEST, MANIFEST, TIME_FORMAT, OnUnreadable, StoredSet, find_sets
 from fastkv.offline.destinations import UNVERIFIED_SUFFIX, Destination, Remote
-from fastkv.shard_map import ALL_SLOTS
 from fastkv.storage.backup_contents import Contents
 
 ABANDONED_AFTER = timedelta(days=1)

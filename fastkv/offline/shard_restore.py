@@ -6,7 +6,7 @@ from pathlib import Path
 
 from fastkv._core.state.shards.shard_state import POSITION_KEY, RECORD_KEY, ShardState
 from fastkv.errors import RestoreRefused
-from fastkv.shard_map import ShardRecord, ShardStage
+from fastkv.model.shard_map import ShardRecord, ShardStage
 from fastkv.storage.lmdb.snapshot import edit_system_records
 
 

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from fastkv.errors import RestoreRefused
+from fastkv.model.raft_log_types import Segment
 from fastkv.offline.check import check
 from fastkv.raft import Membership
-from fastkv.raft_log_types import Segment
 from fastkv.storage.backup_format import Progress, Stage
 from fastkv.storage.direct_io import CHUNK_BYTES
 from fastkv.storage.fsync import sync_file

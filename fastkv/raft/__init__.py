@@ -35,7 +35,7 @@ membership entry in the log is in effect, whether or not it is committed.
 | `follower` | appending, conflicts, the follower's commit index | 3.5 |
 | `leader_state` | state that only the leader has | 3.3 |
 | `leader` | replication, the commit rule, check-quorum | 3.5, 3.6.2, 6.2, 10.2.1 |
-| `progress`, `thrifty` | per-follower replication state; deferred followers | 10.2.1 |
+| `progress`, `deferred_followers` | the replication to each follower | 10.2.1 |
 | `read_index` | ReadIndex | 6.4 |
 | `leader_lease` | reads without a round | 6.4.1 |
 | `membership`, `conf_change` | the membership and its changes | 4 |

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, READ_INDEX, Message
 from fastkv.raft.read_index import MAX_PENDING_READS
 from fastkv.raft.types import FOLLOWER, LEARNER
-from fastkv.raft_log_types import Segment
 from fastkv.support.invariants import InvariantViolation
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import conf_change, leader_transfer, quorum, snapshots
 from fastkv.raft.leader_state import LeaderState
 from fastkv.raft.messages import APPEND, HEARTBEAT, READ_INDEX_REPLY, Message
 from fastkv.raft.progress import NEEDS_SNAPSHOT, PROBE, REPLICATE, Progress
 from fastkv.raft.types import LEADER
-from fastkv.raft_log_types import Segment
 from fastkv.support.invariants import InvariantViolation
 
 if TYPE_CHECKING:
@@ -359,7 +359,7 @@ def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: in
         state.leader_lease.round_confirmed(confirmed, state.reads.acked_rounds)
         if state.reads.in_flight:
             confirm_reads(raft, state, confirmed)
-            if raft.parameters.spares and node_id != raft.node_id:
+            if raft.parameters.defers_followers and node_id != raft.node_id:
                 state.deferred.confirmed(confirmed, raft.peers, state.reads.acked_rounds)
 
 
@@ -384,7 +384,7 @@ def maybe_commit(raft: Raft, state: LeaderState) -> None:
         raft.commit_to(index)
         state.uncommitted.committed(index)
         state.reads.committed()
-        if raft.parameters.spares and state.transfer is None:
+        if raft.parameters.defers_followers and state.transfer is None:
             state.deferred.committed(index, state.progress)
         conf_change.maybe_finish_change(raft, state)
         leader_transfer.maybe_send_timeout_now(raft, state)

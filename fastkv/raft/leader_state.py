@@ -10,10 +10,10 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from fastkv.raft.deferred_followers import DeferredFollowers
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.progress import Progress
 from fastkv.raft.read_index import ReadRounds
-from fastkv.raft.thrifty import DeferredFollowers
 
 
 class Uncommitted:

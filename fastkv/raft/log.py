@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from fastkv._core.log.append_entries import fill
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 from fastkv.support.invariants import InvariantViolation, require
 
 MAX_SEGMENTS_PER_MESSAGE: Final = 64

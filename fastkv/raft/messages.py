@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 
 PRE_VOTE: Final = 1
 PRE_VOTE_REPLY: Final = 2

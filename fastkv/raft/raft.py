@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from fastkv._core.marks import mark
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.raft import busy, conf_change, election, follower, handlers, leader, leader_transfer, snapshots
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.log import RaftLog
@@ -20,7 +21,6 @@ from fastkv.raft.messages import BUSY, Message
 from fastkv.raft.ready import ReadState, Ready
 from fastkv.raft.types import FOLLOWER, LEADER, LEARNER, Leadership, NotLeader, Overloaded, RaftParameters, Transferring
 from fastkv.raft.unstable import UnstableWrites
-from fastkv.raft_log_types import HardState, Segment
 from fastkv.support.invariants import InvariantViolation, require
 
 if TYPE_CHECKING:

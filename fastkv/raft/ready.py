@@ -16,10 +16,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.raft.membership import Membership
 from fastkv.raft.messages import NO_SEGMENTS, Message
 from fastkv.raft.types import Leadership
-from fastkv.raft_log_types import HardState, Segment
 
 
 class ReadState:

@@ -63,8 +63,8 @@ class RaftParameters:
     """For how long after a member's last other message its BUSY messages count."""
     pre_vote: bool = True
     check_quorum: bool = True
-    spares: bool = True
-    """Whether to defer followers that the quorum does not need until the next tick; see `thrifty`."""
+    defers_followers: bool = True
+    """Whether to defer followers that the quorum does not need until the next tick; see `deferred_followers`."""
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_ticks < self.election_ticks:

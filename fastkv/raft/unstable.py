@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 from fastkv.support.invariants import InvariantViolation
 
 

@@ -5,7 +5,7 @@
 * `target`: the server for which values are encoded
 
 It is pure Python and imports nothing, because both the compiled core and a client-only installation use it. The encoder
-is `_core/redis/rdb_writer.pyx`.
+is `_core/redis/helpers/rdb_writer.pyx`.
 """
 
 SUMMARY_FIELD = b"fastkv-summary"

@@ -1,4 +1,4 @@
-"""Redis' CRC-64. A node runs the same table through a compiled loop, in `_core/redis/rdb_writer.pyx`."""
+"""Redis' CRC-64. A node runs the same table through a compiled loop, in `_core/redis/helpers/rdb_writer.pyx`."""
 
 from __future__ import annotations
 

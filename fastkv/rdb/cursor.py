@@ -29,7 +29,8 @@ class Truncated(Corrupt):
 class Cursor:
     """Reads RDB data from the start of a file. Methods raise Corrupt.
 
-    For RESTORE, `_core/redis/payload.pyx` overrides the methods that use memory or time, to keep to a request's limits.
+    For RESTORE, `_core/redis/helpers/payload.pyx` overrides the methods that use memory or time, to keep to a request's
+    limits.
     """
 
     def __init__(self, file: BinaryIO) -> None:

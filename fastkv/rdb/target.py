@@ -42,7 +42,7 @@ class Target(NamedTuple):
 
     @property
     def has_short_sizes(self) -> bool:
-        """Whether its listpacks have the newer of the two forms that `_core/redis/rdb_writer.pyx` describes."""
+        """Whether its listpacks have the newer of the two forms that `_core/redis/helpers/rdb_writer.pyx` describes."""
         return self.version >= SHORT_SIZES_SINCE[self.server]
 
 

@@ -232,7 +232,7 @@ class NodeBuilder:
                 leader_lease_ns=self._leader_lease_ns,
                 restart_ticks=math.ceil(MAX_LEASE_S / self._tick_s),
                 busy_ticks=self._ticks(MAX_BUSY_MS),
-                spares=raft.spares,
+                defers_followers=raft.spares,
             ),
             recovered.hard_state,
             RaftLog(recovered.base_index, recovered.base_term, recovered.segments, self.log),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from fastkv._core.frontend.base_connection import BaseConnection
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.rate_limit import RateLimiter
-from fastkv._core.redis.activity import SLOW_ARGUMENT_BYTES
+from fastkv._core.redis.connection.activity import SLOW_ARGUMENT_BYTES
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import HttpServer

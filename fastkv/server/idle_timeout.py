@@ -7,7 +7,7 @@ import logging
 import time
 from collections.abc import Iterator
 
-from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.session import Session

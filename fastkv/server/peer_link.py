@@ -32,7 +32,7 @@ from typing import Final, cast
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.base_connection import send_directly
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
-from fastkv.capabilities import Capabilities, capabilities_of
+from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses

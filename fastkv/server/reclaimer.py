@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from fastkv._core.redis.growth import DiskState
+from fastkv._core.redis.leader.growth import DiskState
 from fastkv.errors import FastKVError, NoSpace, StorageError
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import DiskFull, StoreUnavailable

@@ -28,9 +28,9 @@ from fastkv.api.connection_limit import Abortable
 from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
+from fastkv.config.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
-from fastkv.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.node import Addresses, Transport
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import LEADER

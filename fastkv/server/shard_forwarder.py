@@ -22,13 +22,13 @@ from fastkv.client.transport_errors import ClientClosed
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import Overloaded, Unauthenticated, Unavailable, WatchEnded, error_for
+from fastkv.model.shard_map import Shard
 from fastkv.net.certificates import PEER_SERVER_NAME, is_any_node
 from fastkv.net.tls import NodeTls
 from fastkv.service.cross_shard.access import Frame
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.principal import Caller
 from fastkv.service.shards.remote import TIMEOUT_S
-from fastkv.shard_map import Shard
 from fastkv.wire.http import encode_cancel
 from fastkv.wire.shards import Ask
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from fastkv.model.shard_map import ShardStage
 from fastkv.service.shards.service import ShardService
-from fastkv.shard_map import ShardStage
 
 
 class ShardStats(NamedTuple):

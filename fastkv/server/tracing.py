@@ -30,7 +30,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.api.http.request import Request
 from fastkv.node import Transport
-from fastkv.redaction import HIDDEN
+from fastkv.support.redaction import HIDDEN
 from fastkv.version import __version__
 
 CONTEXTS_LIMIT = 256

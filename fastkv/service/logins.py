@@ -15,7 +15,7 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.renew_logins import LOGIN, RENEW_LOGINS, last_expiry_ms
+from fastkv._core.redis.internal_commands.renew_logins import LOGIN, RENEW_LOGINS, last_expiry_ms
 from fastkv.node import Node
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import UNRESTRICTED

@@ -15,7 +15,7 @@ from typing import Any, TypedDict
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import status_message
-from fastkv._core.redis.set_quota import SET_QUOTA
+from fastkv._core.redis.internal_commands.set_quota import SET_QUOTA
 from fastkv._core.state.capacity.quotas import CLUSTER, MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.config import NodeConfig
 from fastkv.config.parsers import Rule

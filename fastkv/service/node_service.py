@@ -16,9 +16,9 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.limits import RequestLimits
-from fastkv.capabilities import Capabilities
 from fastkv.config import NodeConfig
 from fastkv.kv.auth import AuthDocument
+from fastkv.model.capabilities import Capabilities
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node, NodeStatus
 from fastkv.node.cluster.admin import AdminCallback

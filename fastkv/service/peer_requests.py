@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, NamedTuple, Protocol
 
-from fastkv.capabilities import UNKNOWN, Capabilities
+from fastkv.model.capabilities import UNKNOWN, Capabilities
 from fastkv.wire.peer_requests import PeerReply, PeerRequest, decode_request, encode_reply, encode_request
 
 log = logging.getLogger(__name__)

@@ -20,6 +20,7 @@ from fastkv._core.unix_time import shift_items
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision, error_for
 from fastkv.kv.scanner import Page
+from fastkv.model.shard_map import slot_of_range
 from fastkv.node import Node
 from fastkv.service.diagnostics.key_tree import KeySearch
 from fastkv.service.diagnostics.key_usage import measure_step
@@ -29,7 +30,6 @@ from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.service.work_queue import WorkQueue
-from fastkv.shard_map import slot_of_range
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
 from fastkv.wire.peer_requests import ReadPage
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv.capabilities import capabilities_of
 from fastkv.config import NodeConfig
+from fastkv.model.capabilities import capabilities_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.clocks.correction import EARLIEST_PLAUSIBLE_MS, REPORTED_SKEW_MS

@@ -12,9 +12,9 @@ from dataclasses import asdict, dataclass, field
 from enum import Enum
 
 from fastkv.codec import escape_bytes, prefix_end
+from fastkv.model.shard_map import field as field_of
+from fastkv.model.shard_map import slot_of_range
 from fastkv.service.diagnostics.fields import Json
-from fastkv.shard_map import field as field_of
-from fastkv.shard_map import slot_of_range
 from fastkv.storage.wall_clock import UNRECORDED, ClockSetting
 
 MAX_EXAMPLE_CHARACTERS = 200

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 from fastkv.storage.archive import METADATA_FILE
 from fastkv.storage.archive_times import ArchiveTimes
 from fastkv.storage.lineage import Lineage

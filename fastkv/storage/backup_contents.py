@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import BadBackup
-from fastkv.shard_map import ShardRecord
+from fastkv.model.shard_map import ShardRecord
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.portable_backup import Read, read_content, read_exactly, read_record
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import BackupExists, BadBackup
-from fastkv.file_kinds import HEAD_BYTES, STORE, identify
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import KIND, OLD_FORMAT, format_for
+from fastkv.support.file_kinds import HEAD_BYTES, STORE, identify
 
 MAGIC = b"fkvback1"
 VERSION = 2

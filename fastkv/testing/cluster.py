@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-from fastkv.chaos.cluster import Cluster, ClusterError
-from fastkv.chaos.node import Node, merge_settings
-from fastkv.chaos.polling import WaitTimeoutError
+from fastkv.chaos.local.cluster import Cluster, ClusterError
+from fastkv.chaos.local.node import Node, merge_settings
+from fastkv.chaos.local.polling import WaitTimeoutError
 from fastkv.cli.installation import REMEDY, missing_server_parts
 from fastkv.cli.local_cluster.plan import CannotStartError, make_plan
 from fastkv.client import Client

@@ -16,8 +16,8 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append_entries import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.raft_frames import encode_raft, parse_raft
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft.messages import APPEND, Message
-from fastkv.raft_log_types import Segment
 
 # mypyc looks up other globals by name.
 _encode_append: Final = encode_append

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from fastkv.shard_map import Shard, ShardRecord, ShardStage, Split, field
+from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, field
 
 UNSHARDED = ShardStage.UNSHARDED.value
 STANDBY = ShardStage.STANDBY.value

@@ -15,7 +15,7 @@ import pytest
 import bench.__main__ as program
 from bench.cluster import nodes
 from bench.cluster.nodes import Nodes
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.errors import Unavailable
 from tests.framework.cluster import TOLERANT_ELECTION_MS
 

@@ -15,7 +15,7 @@ LEADER, FAST, SLOW, CLIENT = 1, 2, 3, 30
 def test_samples_are_attributed_to_components():
     files = [
         "[kernel.kallsyms]", "/lib/python3.11/site-packages/fastkv/_core/log/entry.cpython-311-x86_64-linux-gnu.so",
-        "/fastkv/_turn__mypyc.cpython-311-x86_64-linux-gnu.so", "/lib/libpython3.11.so.1.0",
+        "/fastkv/_compiled__mypyc.cpython-311-x86_64-linux-gnu.so", "/lib/libpython3.11.so.1.0",
         "/lib/python3.11/site-packages/uvloop/loop.cpython-311-x86_64-linux-gnu.so",
     ]  # fmt: skip
     assert perf.samples(f" 7  7f00 ({file})" for file in files) == {7: dict.fromkeys(perf.COMPONENTS, 1)}

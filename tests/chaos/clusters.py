@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from fastkv.chaos import namespaces
-from fastkv.chaos.network import PrerequisiteError, ProxyNetwork
+from fastkv.chaos.injection import namespaces
+from fastkv.chaos.injection.network import PrerequisiteError, ProxyNetwork
 from fastkv.chaos.run_cluster import RunCluster
 from tests.framework.cluster import TOLERANT_ELECTION_MS
 from tests.framework.in_process import InProcessNode

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 Serve = Callable[[bytes], Awaitable[bytes | None]]
 

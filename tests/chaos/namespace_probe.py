@@ -11,9 +11,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from fastkv.chaos.namespaces import NamespaceNetwork, enter
-from fastkv.chaos.polling import eventually
-from fastkv.chaos.proxy import CLIENT, Rule
+from fastkv.chaos.injection.namespaces import NamespaceNetwork, enter
+from fastkv.chaos.injection.proxy import CLIENT, Rule
+from fastkv.chaos.local.polling import eventually
 
 NAMES = ["a", "b", "c"]
 PORT = 7000

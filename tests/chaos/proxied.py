@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager, suppress
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
-from fastkv.chaos.polling import until
-from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import Links, Pipe
+from fastkv.chaos.injection.proxy import Links, Pipe
+from fastkv.chaos.local.polling import until
+from fastkv.chaos.local.ports import free_ports
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 
 LIMIT_S = 60.0

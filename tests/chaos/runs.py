@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from fastkv.chaos.convergence import Convergence
+from fastkv.chaos.checks.convergence import Convergence
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, LeaderPeriod, RunRecord
-from fastkv.chaos.workload import OperationSample
+from fastkv.chaos.workloads.workload import OperationSample
 
 
 def good() -> RunRecord:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.chaos.scenarios import MODES
 from fastkv.cli import cli
 from fastkv.cli.chaos import MODES as COMMANDS

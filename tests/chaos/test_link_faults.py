@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from fastkv.chaos.polling import until
-from fastkv.chaos.proxy import BLOCKED, CLIENT, PASS, RETRANSMISSION_S, Links, Rule
+from fastkv.chaos.injection.proxy import BLOCKED, CLIENT, PASS, RETRANSMISSION_S, Links, Rule
+from fastkv.chaos.local.polling import until
 from fastkv.wire.client import CLIENT_ROLE
 from tests.chaos.proxied import LIMIT_S, Streams, echoed, hello, running
 

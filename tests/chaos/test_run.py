@@ -16,17 +16,17 @@ from typing import Any
 import lmdb
 import pytest
 
-from fastkv.chaos import linearizability
-from fastkv.chaos.convergence import check_convergence
+from fastkv.chaos.checks import linearizability
+from fastkv.chaos.checks.convergence import check_convergence
+from fastkv.chaos.checks.linearizability import Verdict
+from fastkv.chaos.checks.queue_checker import check_queues, read_queue_history
+from fastkv.chaos.checks.run_checker import FAIL, check_run
 from fastkv.chaos.history import Recorder, read_history
-from fastkv.chaos.linearizability import Verdict
-from fastkv.chaos.polling import until
-from fastkv.chaos.queue_checker import check_queues, read_queue_history
+from fastkv.chaos.local.polling import until
 from fastkv.chaos.run import HISTORY, QUEUE_HISTORY, check_linearizability
-from fastkv.chaos.run_checker import FAIL, check_run
 from fastkv.chaos.run_record import RunRecord
 from fastkv.chaos.scenarios import MODES
-from fastkv.chaos.workload import pad_token
+from fastkv.chaos.workloads.workload import pad_token
 from fastkv.client import AsyncClient
 from fastkv.storage.lmdb.format import NAMED_DATABASES
 from fastkv.wire.client import Record, encode_record

@@ -7,8 +7,8 @@ from itertools import islice
 
 import pytest
 
-from fastkv.chaos.faults import FAULTS
-from fastkv.chaos.network import DELAY, HALF_OPEN, LOSS
+from fastkv.chaos.injection.faults import FAULTS
+from fastkv.chaos.injection.network import DELAY, HALF_OPEN, LOSS
 from fastkv.chaos.scenarios import MODES, schedule
 
 ALL = frozenset({DELAY, LOSS, HALF_OPEN})

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.client import Client, connect
 from tests.framework.cluster import Node, running_cluster
 from tests.framework.in_process import InProcessNode, running_node

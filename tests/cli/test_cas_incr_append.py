@@ -10,11 +10,11 @@ import click
 from fastkv import errors
 from fastkv.cli import cli
 from fastkv.cli.hints import HINTS
-from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.local_cluster.detached import BadRecordError
 from fastkv.cli.local_cluster.plan import CannotStartError
 from fastkv.client import Client, ClientClosed
 from fastkv.errors import FastKVError
+from fastkv.import_export.records import BadImportError
 from tests.cli.in_process import run
 from tests.framework.in_process import InProcessNode
 

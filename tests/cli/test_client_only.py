@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.cli.json_codec import standard_dumps
+from fastkv.support.json_codec import standard_dumps
 from tests.client.client_only import ClientOnly
 
 pytestmark = pytest.mark.integration

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from fastkv.chaos import polling
+from fastkv.chaos.local import polling
 
 T = TypeVar("T")
 

@@ -21,7 +21,7 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import DecodedCommand, decode_command
 from fastkv._core.operations import OPERATIONS
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, decode_hello_reply, encode_hello_reply
 from tests.client.clock import until
 from tests.framework.cluster import Cluster

@@ -11,7 +11,7 @@ import pytest
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
 from fastkv.net.happy_eyeballs import STAGGER_S

@@ -11,7 +11,7 @@ from multiprocessing import get_context
 import pytest
 
 import fastkv
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from tests.client.relay import (
     Relay,
 )

@@ -8,7 +8,7 @@ from base64 import b64encode
 import pytest
 
 from fastkv._core.codes import Status
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.errors import NotDone, OutcomeUnknown, PermissionDenied, Unauthenticated
 from tests.cli.in_process import run
 from tests.framework.apis import Etcd, Http, Redis, every_api

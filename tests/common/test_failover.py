@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 import fastkv
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.errors import NotDone, OutcomeUnknown
 from tests.e2e.load import Writers
 from tests.framework.apis import APIS, HAS_ETCD, Binary, Redis, every_api

@@ -8,7 +8,7 @@ from itertools import islice
 
 import pytest
 
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from tests.framework.apis import every_api
 from tests.framework.clients import binary_client
 

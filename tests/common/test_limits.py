@@ -9,7 +9,7 @@ import pytest
 from redis import ResponseError
 
 import fastkv
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.codec import MAX_KEY_BYTES, Opcode, Status
 from fastkv.config import Limits
 from fastkv.config.memory_budget import usable_bytes

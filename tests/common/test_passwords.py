@@ -10,7 +10,7 @@ from threading import Event
 import pytest
 
 from fastkv.api.etcd import errors
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.errors import ChangeRefused, Unauthenticated
 from tests.api.etcd.client import error_of, etcd_client, log_in
 from tests.cli.in_process import run

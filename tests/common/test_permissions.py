@@ -8,7 +8,7 @@ from fnmatch import fnmatch
 import pytest
 
 import fastkv
-from fastkv._core.redis.scan_cursors import cursor_for
+from fastkv._core.redis.helpers.scan_cursors import cursor_for
 from fastkv.errors import ChangeRefused, PartlyDone, PermissionDenied
 from tests.cli.in_process import run
 from tests.framework.apis import Binary, Etcd, Gateway, Http, Redis

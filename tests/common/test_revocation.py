@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.errors import NotDone, PermissionDenied, Unauthenticated, WatchEnded
 from tests.framework.apis import Binary, Http, Redis
 from tests.framework.clients import PASSWORD, Login, binary_client, messages, raw_client, redis_client, subscribed

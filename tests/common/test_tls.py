@@ -13,7 +13,7 @@ import yaml
 
 import fastkv
 from fastkv._core.codes import Status
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.loadgen import runner
 from fastkv.loadgen.tls import LoadTls
 from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.console.actions import opened
 from tests.console.browser import Page
 from tests.framework.cluster import running_cluster

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from fastkv.api.http.params import percent_decode
-from fastkv.shard_map import slot_of
+from fastkv.model.shard_map import slot_of
 from tests.console.browser import Browser, Page
 from tests.framework.in_process import running_node
 

@@ -20,7 +20,7 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
 from fastkv.api.receive_budget import ReceiveBudget
-from fastkv.chaos.polling import until
+from fastkv.chaos.local.polling import until
 
 HELLO_LIMIT = 4096
 FRAME_LIMIT = 300_000

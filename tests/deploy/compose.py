@@ -14,8 +14,8 @@ from pathlib import Path
 
 import yaml
 
-from fastkv.chaos.cluster import agreed_leader
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.cluster import agreed_leader
+from fastkv.chaos.local.ports import free_ports
 from tests.deploy.engine import Engine, compose_command
 from tests.framework.cluster import Node, eventually
 

@@ -10,8 +10,8 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.node import NO_RESPONSE
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.node import NO_RESPONSE
+from fastkv.chaos.local.ports import free_ports
 from fastkv.version import __version__
 from tests.deploy.compose import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
 from tests.deploy.engine import Engine

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S, composed
 from tests.deploy.engine import Engine, typed
 from tests.deploy.three_machines import blocks

@@ -16,7 +16,7 @@ import redis
 import yaml
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.deploy.monitoring import EXPRESSIONS, RULES, as_prometheus_gets_it
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
 from tests.e2e.scrape import Scrape

@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from fastkv.chaos.namespaces import NamespaceNetwork, enter
+from fastkv.chaos.injection.namespaces import NamespaceNetwork, enter
 from tests.deploy.compose import ROOT
 from tests.framework.cluster import eventually
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.storage.directory import DataDirectory
 from tests.fixtures.raw_client import HEADER, HELLO_7, RawClient
 from tests.framework.cluster import Cluster, Node, eventually, unconfigured_node

@@ -16,7 +16,7 @@ import yaml
 from cryptography import x509
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.net.ca import CertificateAuthority
 from tests.cli.in_process import run
 from tests.e2e.shell import ACTIVATE, ROOT, Shell

@@ -15,7 +15,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import fastkv
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.cli import cli
 from tests.api.etcd.client import EtcdClient, error_of
 from tests.e2e.redis_collections import raw_redis

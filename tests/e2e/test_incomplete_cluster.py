@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.version import PROTOCOL_VERSION
 from tests.cli.in_process import run
 from tests.framework.cluster import Cluster, eventually

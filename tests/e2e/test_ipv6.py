@@ -8,7 +8,7 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.cli.in_process import run
 from tests.framework.cluster import START_TIMEOUT_S, Cluster, eventually
 

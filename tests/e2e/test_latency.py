@@ -13,7 +13,7 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.api.etcd.client import EtcdClient
 from tests.e2e.scrape import Scrape
 from tests.framework.cluster import eventually, running_cluster

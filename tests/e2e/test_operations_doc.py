@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
-from fastkv.chaos.cluster import addresses_of
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.cluster import addresses_of
+from fastkv.chaos.local.ports import free_ports
 from tests.cli.in_process import run
 from tests.e2e.load import Writers
 from tests.e2e.members import voters

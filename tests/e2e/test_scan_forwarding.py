@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.cluster import Cluster, Node
 from tests.framework.network import Network
 

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.api.etcd.client import EtcdClient
 from tests.framework.cluster import Cluster, eventually
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.cluster import running_cluster
 from tests.framework.network import Network
 

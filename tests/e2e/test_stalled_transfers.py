@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from fastkv.chaos.node import merge_settings
+from fastkv.chaos.local.node import merge_settings
 from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import Import, everything, running_redis
 from tests.cli.in_process import run

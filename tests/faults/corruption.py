@@ -13,7 +13,7 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import NodeConfig, load_config
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.server.builder import NodeBuilder
 from fastkv.storage.directory import DataDirectory
 

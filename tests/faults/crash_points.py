@@ -20,8 +20,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fastkv.chaos.node import NO_RESPONSE
-from fastkv.chaos.polling import WaitTimeoutError
+from fastkv.chaos.local.node import NO_RESPONSE
+from fastkv.chaos.local.polling import WaitTimeoutError
 from tests.faults.injection import Place, Point, killing, places, watching
 from tests.faults.journal import DEADLINE_S, Journal, settled
 from tests.framework.cluster import Cluster, Node, eventually

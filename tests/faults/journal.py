@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from fastkv.chaos.node import NO_RESPONSE
+from fastkv.chaos.local.node import NO_RESPONSE
 from tests.framework.cluster import Node, eventually
 
 DEADLINE_S = 60.0

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import fastkv
-from fastkv.chaos.polling import WaitTimeoutError
+from fastkv.chaos.local.polling import WaitTimeoutError
 from tests.e2e.background import Background
 from tests.faults import component_runs
 from tests.faults.lossy_disk import Kind, Loss

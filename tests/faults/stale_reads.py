@@ -13,7 +13,7 @@ from functools import partial
 
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv.chaos.node import NO_RESPONSE
+from fastkv.chaos.local.node import NO_RESPONSE
 from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 from fastkv.wire.client import decode_record, encode_get

@@ -25,7 +25,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import ClusterSettings, NodeConfig, StorageSettings
 from fastkv.kv.store import Snapshot, SnapshotInfo
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.server.builder import NodeBuilder
 from fastkv.storage.directory import DataDirectory
 from tests.storage.postgres.engines import LMDB, Engine

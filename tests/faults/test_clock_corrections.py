@@ -10,8 +10,8 @@ import pytest
 import redis
 
 from fastkv._core.codes import Kind, Opcode
-from fastkv.cli.import_export.follow.deadlines import held, held_field
 from fastkv.codec.commands import encode_command
+from fastkv.import_export.follow.deadlines import held, held_field
 from fastkv.service.authentication import hash_token
 from fastkv.storage.time_lag import read_lag
 from fastkv.wire.transactions import ABSOLUTE_FLAG, TTL_FLAG

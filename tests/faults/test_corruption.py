@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.faults.corruption import BLOCK, CLUSTER, NODE, SEGMENT_BYTES, make
 from tests.framework.cluster import Node, eventually
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.proxy import Rule
+from fastkv.chaos.injection.proxy import Rule
 from tests.e2e.background import LIMIT_S
 from tests.framework.cluster import FAST_ELECTIONS, eventually, running_cluster
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import BLOCKED, PASS, Rule
+from fastkv.chaos.injection.proxy import BLOCKED, PASS, Rule
+from fastkv.chaos.local.ports import free_ports
 from tests.e2e.scrape import Scrape
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 

@@ -21,7 +21,7 @@ from google.protobuf import json_format
 from fastkv import Transaction, errors
 from fastkv._core.codes import Status
 from fastkv.api.etcd.schema import METHODS, pb
-from fastkv.chaos.etcd_adapter import why_unavailable
+from fastkv.chaos.workloads.etcd_adapter import why_unavailable
 from tests.api.etcd.client import etcd_client
 from tests.api.etcd.watch_stream import WatchStream
 from tests.framework.clients import TIMEOUT_S, User, binary_client, login_of, redis_client, subscribed, tls_context

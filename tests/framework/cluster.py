@@ -1,4 +1,4 @@
-"""The cluster interface of the tests: `fastkv.chaos.cluster`, and what only tests need. See docs/testing.md."""
+"""The cluster interface of the tests: `fastkv.chaos.local.cluster`, and what only tests need. See docs/testing.md."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from typing import Any
 
 import yaml
 
-import fastkv.chaos.cluster
-import fastkv.chaos.node
-from fastkv.chaos.cluster import addresses_of
-from fastkv.chaos.node import Settings, merge_settings
-from fastkv.chaos.polling import PATIENCE_S
-from fastkv.chaos.polling import eventually as eventually
-from fastkv.chaos.ports import free_ports
+import fastkv.chaos.local.cluster
+import fastkv.chaos.local.node
+from fastkv.chaos.local.cluster import addresses_of
+from fastkv.chaos.local.node import Settings, merge_settings
+from fastkv.chaos.local.polling import PATIENCE_S
+from fastkv.chaos.local.polling import eventually as eventually
+from fastkv.chaos.local.ports import free_ports
 from fastkv.config.settings import RaftSettings
 
 START_TIMEOUT_S = PATIENCE_S
@@ -28,7 +28,7 @@ FAST_ELECTIONS = f"raft:\n  election_timeout_ms: {RaftSettings().election_timeou
 """`extra` for tests of failover: the shipped timeout. Such tests must tolerate an election at any moment."""
 
 
-class Node(fastkv.chaos.node.Node):
+class Node(fastkv.chaos.local.node.Node):
     """A node that inherits the test's variables, and moves if the test changes its ports."""
 
     not_inherited = ()
@@ -77,7 +77,7 @@ class Node(fastkv.chaos.node.Node):
         return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())[1]) << 10
 
 
-class Cluster(fastkv.chaos.cluster.Cluster):
+class Cluster(fastkv.chaos.local.cluster.Cluster):
     """A cluster that is configured but not started.
 
     Args:

@@ -18,10 +18,10 @@ from unittest import mock
 
 import uvloop
 
-from fastkv.chaos.polling import until
+from fastkv.chaos.local.polling import until
 from fastkv.cli.local_cluster.readiness import has_started
 from fastkv.config import load_config
-from fastkv.logging_setup import ConsoleFormatter, NodeContext
+from fastkv.config.logging_setup import ConsoleFormatter, NodeContext
 from fastkv.server import builder
 from fastkv.server.builder import boot_time_ns
 from fastkv.server.runtime import EXIT_BROKEN, Runtime

@@ -1,4 +1,4 @@
-"""`fastkv.chaos.proxy` for tests without an event loop: delayed, partitioned and slow links."""
+"""`fastkv.chaos.injection.proxy` for tests without an event loop: delayed, partitioned and slow links."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Self
 
-from fastkv.chaos.node import Node
-from fastkv.chaos.proxy import BLOCKED, PASS, Links, Pipe, Rule
+from fastkv.chaos.injection.proxy import BLOCKED, PASS, Links, Pipe, Rule
+from fastkv.chaos.local.node import Node
 
 
 class Network(Links):

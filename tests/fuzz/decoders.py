@@ -45,23 +45,23 @@ from fastkv.api.http.txn_json import parse as parse_transaction
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
-from fastkv.cli.import_export.detect_format import read_entries
-from fastkv.cli.import_export.records import BadImportError
-from fastkv.cli.import_export.redis_url import parse_url
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client.addresses import parse_endpoints
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError
+from fastkv.import_export.formats.detect_format import read_entries
+from fastkv.import_export.records import BadImportError
+from fastkv.import_export.redis.redis_url import parse_url
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.scan_views import Cursor
 from fastkv.kv.store import StoreMeta
+from fastkv.model.shard_map import Endpoints, Shard, ShardRecord, Split
 from fastkv.offline import backup_files
 from fastkv.raft import Member, Membership, Message, messages
 from fastkv.service.authentication import split_credentials
 from fastkv.service.scan_forwarding import split_cursor, tag_cursor
-from fastkv.shard_map import Endpoints, Shard, ShardRecord, Split
 from fastkv.storage.backup_format import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store

@@ -11,21 +11,21 @@ from io import BytesIO
 from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.replies import CallbackSink, Outbox
-from fastkv._core.redis.collection import MemoryPages
+from fastkv._core.redis.collections.collection import MemoryPages
+from fastkv._core.redis.collections.tree_node import CorruptCollection
 from fastkv._core.redis.command_table import COMMANDS
-from fastkv._core.redis.executor import Job
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.rdb_writer import RdbWriter, crc64
+from fastkv._core.redis.helpers.rdb_writer import RdbWriter, crc64
+from fastkv._core.redis.leader.executor import Job
 from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
-from fastkv._core.redis.tree_node import CorruptCollection
 from fastkv._core.state.apply import CorruptEntry
 from fastkv._core.state.changes.watch_index import WatchGroup
-from fastkv.cli.import_export.database_choice import DatabaseChoice
-from fastkv.cli.import_export.follow.errors import Unsupported
-from fastkv.cli.import_export.follow.translator import Translator
-from fastkv.cli.import_export.rdb import read_rdb
-from fastkv.cli.import_export.records import BadImportError
-from fastkv.cli.import_export.sync_stream import SyncStream
+from fastkv.import_export.database_choice import DatabaseChoice
+from fastkv.import_export.follow.errors import Unsupported
+from fastkv.import_export.follow.translator import Translator
+from fastkv.import_export.formats.rdb import read_rdb
+from fastkv.import_export.records import BadImportError
+from fastkv.import_export.redis.sync_stream import SyncStream
 from fastkv.service.principal import Caller
 from fastkv.storage.history_segment import decode_segment, encode_header
 from fastkv.wire import commands, watches

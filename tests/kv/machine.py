@@ -13,7 +13,7 @@ from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.scanner import Page
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import Store
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 from fastkv.wire.client import ScanRequest
 from tests.sim.memory_store import MemoryStore, StoredState
 

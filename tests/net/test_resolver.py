@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 import uvloop
 
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.net.resolver import Resolver, system_lookup
 from tests.net.name_server import PATIENT_S, Server
 from tests.server.peers import Events, Peer

@@ -10,12 +10,12 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.replication.lazy_apply import MAX_LAZY_BYTES
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, TRANSFERRED, VOTE, VOTE_REPLY
-from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import encode_message
 from tests.kv.lmdb_machine import delete_range
 from tests.kv.machine import put

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from fastkv.errors import BadBackup
+from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardRecord, parse_slots
 from fastkv.offline.backup_files import Received
 from fastkv.offline.backup_sets import MANIFEST, SetWriter
 from fastkv.offline.destinations import Directory
-from fastkv.shard_map import ALL_SLOTS, Shard, ShardRecord, parse_slots
 from fastkv.storage.backup_contents import Contents
 from fastkv.storage.lineage import Lineage
 

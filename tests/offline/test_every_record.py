@@ -13,12 +13,12 @@ from click.testing import CliRunner
 from fastkv._core.buffer import WriteBuffer
 from fastkv.cli import cli
 from fastkv.errors import NewerVersion
+from fastkv.model.raft_log_types import HardState
 from fastkv.offline.backup_files import status
 from fastkv.offline.check import check
 from fastkv.offline.repair import REPLAY, plan_repair
 from fastkv.offline.restore import RestorePlan, restore
 from fastkv.raft import Membership
-from fastkv.raft_log_types import HardState
 from fastkv.storage.directory import DataDirectory
 from tests.kv.machine import segment
 from tests.kv.restartable import RestartableState

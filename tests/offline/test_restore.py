@@ -14,10 +14,10 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.errors import BadArchive, DataElsewhere, NewerVersion, RestoreRefused
 from fastkv.kv.store import StoreMeta
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.offline.check import check
 from fastkv.offline.restore import RestorePlan, RestoreTarget, restore
 from fastkv.raft import Member, Membership
-from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
 from fastkv.storage.directory import DataDirectory

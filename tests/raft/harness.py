@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters, Ready, leader
-from fastkv.raft_log_types import HardState, Segment
 
 
 def batch(*keys: str) -> EntryBatch:

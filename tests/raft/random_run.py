@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import LEADER, Message, ProposalRefused, Raft, Ready
 from fastkv.raft.progress import NEEDS_SNAPSHOT
-from fastkv.raft_log_types import Segment
 from tests.raft.harness import Cluster, batch
 
 

@@ -29,6 +29,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.raft import (
     AddMember,
     ChangeRefused,
@@ -46,7 +47,6 @@ from fastkv.raft import (
 from fastkv.raft.membership import Change
 from fastkv.raft.messages import KIND_NAMES
 from fastkv.raft.types import ROLE_NAMES
-from fastkv.raft_log_types import HardState, Segment
 from tests.raft.harness import Cluster, Disk, batch, log_of
 
 SCRIPTS = Path(__file__).parent / "scripts"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import random
 
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.raft import LEADER, Message, Raft, RaftLog, RaftParameters, ReadState
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, PRE_VOTE_REPLY, VOTE_REPLY
-from fastkv.raft_log_types import HardState, Segment
 from tests.raft.harness import Disk, batch, members
 
 FIELDS = ("index", "log_term", "commit", "reject", "hint_index", "hint_term", "context", "low_water", "segments")

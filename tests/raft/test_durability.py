@@ -6,9 +6,9 @@ import random
 
 import pytest
 
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.raft import InvariantViolation, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND
-from fastkv.raft_log_types import HardState, Segment
 from tests.raft.harness import Disk, log_of, members, run_of
 
 

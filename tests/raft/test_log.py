@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import InvariantViolation, RaftLog
-from fastkv.raft_log_types import Segment
 from tests.raft.harness import NothingEvicted, log_of, run_of
 
 

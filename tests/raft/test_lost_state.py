@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from fastkv.model.raft_log_types import HardState
 from fastkv.raft import FOLLOWER, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import (
     APPEND,
@@ -17,7 +18,6 @@ from fastkv.raft.messages import (
     VOTE,
     VOTE_REPLY,
 )
-from fastkv.raft_log_types import HardState
 from fastkv.support.invariants import InvariantViolation
 from tests.raft.harness import Disk, members
 from tests.raft.single_node import entry

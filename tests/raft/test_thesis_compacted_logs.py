@@ -61,7 +61,7 @@ def test_5_3_it_is_also_notified_if_its_rejection_shows_what_it_lacks() -> None:
     for index in range(2, 8):
         member.propose("x")
         member.acknowledge("b", index)
-    member.tick()       # c was a spare until now
+    member.tick()       # c was deferred until now
     cut(member, 5)
     member.tick(5)
     [question] = member.receive(HEARTBEAT_REPLY, "c", 1, index=1)

@@ -114,7 +114,7 @@ def test_4_2_1_a_new_server_that_replaces_one_takes_its_place_in_the_same_step()
     all_acknowledge(member)
     assert member.raft.membership == members("a", "b", "d")
     assert member.raft.peers == ("b", "d")
-    member.tick()       # no spares
+    member.tick()       # no follower is deferred
     assert [m.to for m in member.propose("x")] == ["b", "d"], "who is gone is sent nothing more"
     assert member.acknowledge("c", 5) == []
 

@@ -8,10 +8,10 @@ import itertools
 
 import pytest
 
+from fastkv.model.raft_log_types import HardState
 from fastkv.raft import FOLLOWER, LEADER, InvariantViolation, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, KIND_NAMES, READ_INDEX_REPLY
 from fastkv.raft.progress import PROBE, REPLICATE
-from fastkv.raft_log_types import HardState
 from tests.raft.harness import batch, run_of
 from tests.raft.single_node import SingleNode, entry, of_kind
 from tests.raft.thesis import leader, state_of

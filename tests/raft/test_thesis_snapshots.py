@@ -12,6 +12,7 @@ import random
 
 import pytest
 
+from fastkv.model.raft_log_types import HardState
 from fastkv.raft import (
     CANDIDATE,
     FOLLOWER,
@@ -29,7 +30,6 @@ from fastkv.raft.messages import (
     SNAPSHOT,
     VOTE,
 )
-from fastkv.raft_log_types import HardState
 from tests.raft.harness import Cluster, Disk, batch, log_of, members, membership_at
 from tests.raft.single_node import SingleNode, entry, same
 from tests.raft.snapshots import install, restore

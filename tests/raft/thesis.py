@@ -8,8 +8,8 @@ from collections.abc import Iterable
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import LEADER, Member, Membership, Message, Raft
-from fastkv.raft_log_types import Segment
 from tests.raft.single_node import SingleNode
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import redis
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.cluster import Cluster, Node, eventually
 
 HOST = "127.0.0.1"

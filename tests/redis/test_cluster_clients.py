@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.cli.conftest import Fastkv
 from tests.framework.cluster import Cluster
 from tests.redis.cluster_port import HOST, PATIENCE_S, Ports, announced, leading_primary, redis_cli, serving

@@ -11,7 +11,7 @@ import pytest
 import redis
 from redis.exceptions import ExecAbortError, MovedError
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.clients import wait_for_port
 from tests.framework.cluster import eventually
 from tests.redis.clients.scenario import FAULTS

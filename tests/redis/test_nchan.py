@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.clients import redis_client, wait_for_port
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.programs import CACHE

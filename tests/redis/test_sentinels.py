@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 import redis
 
-from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import BLOCKED, PASS
+from fastkv.chaos.injection.proxy import BLOCKED, PASS
+from fastkv.chaos.local.ports import free_ports
 from tests.cli.import_export.following import running_redis, running_replica, running_sentinel
 from tests.fixtures import checkouts
 from tests.framework.cluster import Cluster, Node, eventually, paused

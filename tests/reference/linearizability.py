@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from fastkv.chaos.checks.wing_gong import Verdict
 from fastkv.chaos.operations import FOREVER, UNSEEN, Operation
-from fastkv.chaos.wing_gong import Verdict
 
 
 class State(NamedTuple):

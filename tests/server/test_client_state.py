@@ -34,7 +34,7 @@ from fastkv.api.redis.messaging.tracker import Tracker
 from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
 from fastkv.api.redis.watched_keys import WatchedKeys
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 from fastkv.wire.watches import WatchRequest, encode_watch

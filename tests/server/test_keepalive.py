@@ -13,7 +13,7 @@ import pytest
 import redis
 import yaml
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.e2e.shell import MAY_HAVE_NONE
 from tests.framework.cluster import Node, eventually, running_cluster
 

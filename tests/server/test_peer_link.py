@@ -13,7 +13,7 @@ import uvloop
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
-from fastkv.chaos.polling import until
+from fastkv.chaos.local.polling import until
 from fastkv.raft.messages import TIMEOUT_NOW, Message
 from fastkv.server import dialer, peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from fastkv._core.redis.growth import DiskState
-from fastkv.chaos.polling import until
+from fastkv._core.redis.leader.growth import DiskState
+from fastkv.chaos.local.polling import until
 from fastkv.server import reclaimer
 from fastkv.server.reclaimer import MIB, Reclaimer
 from fastkv.storage.interfaces import DiskUsage

@@ -14,7 +14,7 @@ from opentelemetry.trace import StatusCode
 
 from fastkv._core.codes import Opcode, Status
 from fastkv.api.http.protocol import State
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.server import tracing
 from fastkv.server.tracing import CONTEXT_BYTES, CONTEXTS_LIMIT, Tracing
 from tests.api.http.harness import HttpApi, get, put, receive_all

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from fastkv._core.frontend.request_metrics import RequestStats
-from fastkv.capabilities import capabilities_of
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import AuthDocument, apply_change
+from fastkv.model.capabilities import capabilities_of
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins
 from fastkv.service.rate_limits import RateLimiterRegistry

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 import redis
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.wire.client import decode_hello_reply
 from tests.api.etcd.client import etcd_client
 from tests.framework.clients import raw_client

@@ -8,8 +8,8 @@ from itertools import count
 
 import redis
 
-from fastkv.chaos.node import merge_settings
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.node import merge_settings
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from tests.cli.in_process import run

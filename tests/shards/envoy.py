@@ -6,7 +6,7 @@ import subprocess
 from contextlib import closing
 from pathlib import Path
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from tests.api.redis.client import Client
 from tests.cli.processes import ROOT
 from tests.framework.cluster import eventually

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any, NamedTuple
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.framework.clients import TIMEOUT_S, User, login_of, tls_context
 
 REDIRECT = {"X-Fastkv-Redirect": "true"}

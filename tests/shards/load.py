@@ -14,7 +14,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.framework.clients import TIMEOUT_S
 from tests.framework.cluster import eventually
 from tests.redis.clients.writers import Writer

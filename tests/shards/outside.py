@@ -13,8 +13,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from fastkv.chaos.namespaces import CLONE_NEWNET
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.injection.namespaces import CLONE_NEWNET
+from fastkv.chaos.local.ports import HOST, free_ports
 
 HAPROXY = "/usr/sbin/haproxy"
 

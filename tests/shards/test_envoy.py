@@ -12,7 +12,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.api.redis.client import OK, Client
 from tests.framework.clients import TIMEOUT_S, redis_client
 from tests.framework.cluster import eventually

@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.wire.http import HttpPart, HttpRequest
 from tests.framework.clients import ADMIN, ANONYMOUS, TIMEOUT_S, Login, raw_client, wait_for_port
 from tests.framework.cluster import eventually

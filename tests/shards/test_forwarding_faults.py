@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 import pytest
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.version import PROTOCOL_VERSION
 from tests.fixtures import checkouts, features
 from tests.framework.clients import ADMIN, TIMEOUT_S, Login, cli_environment

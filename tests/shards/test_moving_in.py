@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import redis
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import Import, running_redis
 from tests.framework.cluster import eventually

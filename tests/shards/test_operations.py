@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.cli.conftest import Fastkv
 from tests.cli.in_process import run
 from tests.framework.clients import PASSWORD, binary_client, messages, redis_client, subscribed

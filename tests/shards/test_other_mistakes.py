@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import pytest
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.cli.output import Exit
 from tests.e2e.redis_collections import contents, raw_redis
 from tests.framework.clients import redis_client

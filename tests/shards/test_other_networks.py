@@ -8,7 +8,7 @@ import json
 import pytest
 
 import fastkv
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.clients import TIMEOUT_S, binary_options, cli_environment
 from tests.framework.cluster import Cluster, eventually
 from tests.shards.deployment import HIGH, LOW, Deployment

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 import pytest
 import redis
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.api.redis.client import Client
 from tests.framework.clients import ADMIN, TIMEOUT_S, messages, redis_client, subscribed, wait_until_closed
 from tests.framework.cluster import eventually, paused

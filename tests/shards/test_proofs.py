@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.cli.local_cluster.postgres import postgres_settings
 from tests.framework.clients import PASSWORD
 from tests.framework.cluster import eventually

@@ -15,7 +15,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.codec import encode_command
 from fastkv.net.certificates import PEER_SERVER_NAME
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body

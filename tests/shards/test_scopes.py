@@ -20,7 +20,7 @@ from urllib.parse import quote
 import pytest
 
 from fastkv.api.http import routes
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.codec import FrameFlag, Opcode, Status
 from fastkv.wire.backup import BackupRequest, encode_backup_request
 from fastkv.wire.client import (

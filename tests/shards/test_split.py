@@ -10,7 +10,7 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from fastkv.cli.local_cluster.postgres import postgres_settings
 from tests.e2e.capacity import MIB, mounted
 from tests.framework.clients import TIMEOUT_S, binary_client, redis_client, subscribed

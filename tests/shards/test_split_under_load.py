@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.cluster import eventually
 from tests.shards.deployment import Deployment, release, states
 from tests.shards.load import Load, start_writers

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from tests.api.redis.client import OK, Client
 from tests.api.redis.real_redis import RealRedis, both_installed
 from tests.framework.cluster import eventually

@@ -12,7 +12,7 @@ import sys
 import pytest
 import redis
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from fastkv.server.trial_recorder import TRIAL_FILE
 from fastkv.service.trial import Finding
 from tests.framework.clients import TIMEOUT_S, binary_client, cli_environment, raw_client, redis_client, subscribed

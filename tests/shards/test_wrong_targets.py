@@ -8,8 +8,8 @@ import json
 import pytest
 
 import fastkv
-from fastkv.chaos.cluster import addresses_of
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.cluster import addresses_of
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.cli.import_export import import_command
 from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import Import, is_paused, running_redis

@@ -15,17 +15,18 @@ from unittest import mock
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
-from fastkv._core.redis.executor import Job
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.kept_pops import RECOVER
-from fastkv._core.redis.overlay import Overlay
+from fastkv._core.redis.internal_commands.kept_pops import RECOVER
+from fastkv._core.redis.leader.executor import Job
+from fastkv._core.redis.leader.overlay import Overlay
 from fastkv._core.redis.requests import ClientFlag, Unexecuted
-from fastkv.api.redis import master
-from fastkv.api.redis.master import MasterTracker
 from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.tracker import Tracker
 from fastkv.api.redis.replies import NO_REPLY
+from fastkv.api.redis.topology import master
+from fastkv.api.redis.topology.master import MasterTracker
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.node import Node
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.deadlines import Deadlines
@@ -47,7 +48,6 @@ from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.leader_state import LeaderState
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import PRE_VOTE_REPLY, VOTE_REPLY
-from fastkv.raft_log_types import HardState, Segment
 from fastkv.wire.commands import Execute
 from tests.reference.effects import HEADER
 from tests.reference.txn_codec import Transaction, decode

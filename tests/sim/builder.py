@@ -13,9 +13,9 @@ from fastkv.config import HostPort, NodeAddress, NodeConfig
 from fastkv.config.settings import ClusterSettings, Limits
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.node import Host, Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
-from fastkv.raft_log_types import HardState, Segment
 from fastkv.service.node_service import NodeService
 from fastkv.service.status_reports import StatusSources
 from fastkv.version import PROTOCOL_VERSION
@@ -109,7 +109,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
             max_uncommitted_bytes=plan.max_uncommitted_bytes,
             leader_lease_ns=plan.leader_lease_ns(election_ticks),
             restart_ticks=plan.ticks(max(plan.timeout_factors, default=0)),
-            spares=plan.spares,
+            defers_followers=plan.defers_followers,
         ),
         recovered.hard_state,
         RaftLog(recovered.base_index, recovered.base_term, recovered.segments, log),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from fastkv.chaos.linearizability import Verdict, check
+from fastkv.chaos.checks.linearizability import Verdict, check
 from fastkv.raft import LEADER
 from tests.reference.state_machine import State
 from tests.sim.clients import StaleRead, locate

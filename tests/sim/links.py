@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.capabilities import Capabilities, capabilities_of
+from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.version import PROTOCOL_VERSION
 from tests.sim.durability import FRAME_HEADER_BYTES, NEEDS_DURABILITY, check_frame
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 from unittest import mock
 
 from fastkv._core.redis.lua.limits import freeze_clock
-from fastkv.api.redis.master import MasterTracker
 from fastkv.api.redis.messaging.tracker import Tracker
+from fastkv.api.redis.topology.master import MasterTracker
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -79,7 +79,7 @@ def deterministic(seed: int) -> Iterator[None]:
         stack.enter_context(mock.patch("secrets.randbits", random.Random(f"IDs {seed}").getrandbits))
         stack.enter_context(mock.patch.object(MasterTracker.__init__, "__defaults__", (monotonic,)))
         stack.enter_context(mock.patch.object(Tracker, "__hash__", lambda tracker: tracker.id))
-        stack.enter_context(mock.patch("fastkv._core.redis.redis_connection.QUIET_S", 0))
+        stack.enter_context(mock.patch("fastkv._core.redis.connection.redis_connection.QUIET_S", 0))
         stack.callback(freeze_clock, False)
         freeze_clock(True)
         yield

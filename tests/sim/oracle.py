@@ -21,8 +21,8 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import Entry
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import Membership, RaftLog
-from fastkv.raft_log_types import Segment
 
 
 class Violation(AssertionError):

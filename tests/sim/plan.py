@@ -161,7 +161,7 @@ class Plan:
     watchers: int
     watch_unread_bytes: int
     history_bytes: int
-    spares: bool
+    defers_followers: bool
     extended_keys: bool
     """Whether clients, workers and watchers use several databases and long keys."""
     busy_signals: bool
@@ -305,7 +305,7 @@ def _draw_settings(rng: random.Random) -> Plan:
         watchers=rng.choice([0, 5, 15]),
         watch_unread_bytes=rng.choice([500, 5000, 1 << 20]),
         history_bytes=rng.choice([2000, 1 << 20, 1 << 20]),
-        spares=rng.random() < 0.75,
+        defers_followers=rng.random() < 0.75,
         extended_keys=rng.random() < 0.4,
         busy_signals=rng.random() < 0.25,
     )

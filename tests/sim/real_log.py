@@ -16,7 +16,7 @@ from types import SimpleNamespace
 
 from fastkv._core.log.wal_record import RecordChain
 from fastkv.errors import DamagedLog
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.sim.memory_log import LogContent, MemoryDisk, Record, Restart
 from tests.sim.oracle import Violation

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode
 from fastkv._core.log.append_entries import parse_append
-from fastkv.chaos.counterexample import smallest_window
-from fastkv.chaos.formatting import window_lines
+from fastkv.chaos.checks.counterexample import smallest_window
+from fastkv.chaos.display.formatting import window_lines
 from fastkv.raft import messages
 from tests.reference.raft_frames import RAFT_BODY, REJECT
 from tests.sim.durability import FRAME_HEADER_BYTES

@@ -18,8 +18,8 @@ from itertools import combinations
 from fastkv._core.codes import PRIVATE_DB
 from fastkv._core.internal_key import split_key
 from fastkv._core.state.shards.shard_state import POSITION_KEY, RECORD_KEY, ShardState
+from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardRecord, missing_slots, slot_of
 from fastkv.raft import Membership
-from fastkv.shard_map import ALL_SLOTS, Shard, ShardRecord, missing_slots, slot_of
 from tests.sim.events import MS
 from tests.sim.final_checks import converged, members
 from tests.sim.loop import deterministic

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from fastkv.chaos.counterexample import smallest_window
+from fastkv.chaos.checks.counterexample import smallest_window
 from fastkv.chaos.operations import FOREVER
 from tests.sim.oracle import Violation
 from tests.sim.world import World

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.storage.logs import entries_of, run
 

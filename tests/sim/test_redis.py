@@ -84,7 +84,7 @@ def test_neither_native_writes_nor_redis_commands_starve(number: int) -> None:
     world = run(
         number, has_faults=False, tick_us=2000 * MS, iteration_us=500, wire_us=400, fsync_us=1000, think_us=MS,
         clients=20, redis_clients=4, operations=1500, command_slice_bytes=4 << 20, blocking_share=0,
-        spares=False, detours=0, **NO_LIMITS, **PROMPT,
+        defers_followers=False, detours=0, **NO_LIMITS, **PROMPT,
     )  # fmt: skip
     began = min(request.called for request in requests_of(world))
     writes = [request for request in requests_of(world) if not request.may_block and not request.is_read]

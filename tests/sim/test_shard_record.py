@@ -8,11 +8,11 @@ from unittest import mock
 import pytest
 
 from fastkv._core.codes import Status
+from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardRecord, ShardStage, Split
 from fastkv.node.components import Components
 from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards import local
 from fastkv.service.shards.changes import Changes
-from fastkv.shard_map import ALL_SLOTS, Shard, ShardRecord, ShardStage, Split
 from fastkv.support.invariants import InvariantViolation
 from tests.sim.lab import ORDERLY, Lab
 from tests.sim.loop import deterministic

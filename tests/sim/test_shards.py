@@ -10,6 +10,7 @@ import pytest
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
+from fastkv.model.shard_map import ShardRecord
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.write_path import WritePath
@@ -18,7 +19,6 @@ from fastkv.service.shards import changes, local
 from fastkv.service.shards.duties import Duties
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
-from fastkv.shard_map import ShardRecord
 from tests.sim.oracle import Violation
 from tests.sim.shards import Deployment
 

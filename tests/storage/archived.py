@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from fastkv.chaos.polling import eventually
-from fastkv.raft_log_types import HardState
+from fastkv.chaos.local.polling import eventually
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.archive_read import find_runs
 from fastkv.storage.wal.wal import Wal

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from tests.storage.logs import NODE, copied_log, opened, run, write
 
 

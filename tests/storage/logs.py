@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from fastkv._core.codes import Kind
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.storage.wal.format import (
     RecordHeader,
     log_identity,

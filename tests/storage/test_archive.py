@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from fastkv.errors import BadArchive
+from fastkv.model.raft_log_types import HardState
 from fastkv.raft import Member, Membership
-from fastkv.raft_log_types import HardState
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import ArchivedLog, find_runs, prune
 from fastkv.storage.lineage import Lineage

@@ -6,9 +6,9 @@ from fastkv._core.codes import CompareTarget, Consistency, FrameFlag, Kind, Opco
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import messages
 from fastkv.raft.messages import Message
-from fastkv.raft_log_types import Segment
 from fastkv.wire.backup import BackupRequest, encode_backup_request
 from fastkv.wire.client import (
     CLIENT_ROLE,

@@ -14,9 +14,9 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import messages
 from fastkv.raft.messages import Message
-from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import (
     FORWARD_HEADER,
     decode_append,

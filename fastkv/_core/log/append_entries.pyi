@@ -4,7 +4,7 @@ from typing import Protocol, Self, TypeVar
 from fastkv._core.log.entry import EntryBatch
 
 class _Segment(Protocol):
-    """The part of `fastkv.raft_log_types.Segment` that `fill` needs."""
+    """The part of `fastkv.model.raft_log_types.Segment` that `fill` needs."""
 
     first_index: int
     batch: EntryBatch

@@ -106,8 +106,8 @@ cdef EntryBatch parse_batch(Cursor* cursor, uint32_t number, uint64_t* term):
 def fill(segments, uint64_t first_index, Py_ssize_t max_bytes, Py_ssize_t max_entries):
     """Return the slices of `segments` for one message, starting at `first_index` and within both limits.
 
-    `segments` are consecutive `fastkv.raft_log_types.Segment` objects; those before `first_index` are skipped. The
-    first entry is always included, whatever its size, so that no entry is too large to send.
+    `segments` are consecutive `fastkv.model.raft_log_types.Segment` objects; those before `first_index` are skipped.
+    The first entry is always included, whatever its size, so that no entry is too large to send.
     """
     cdef list taken = []
     cdef Py_ssize_t start, stop

@@ -16,7 +16,7 @@ cdef class CommandGroup:
     cdef str name
 
     # Declare a command. Its name is the first word of `usage`. `Command` describes the rest.
-    cdef int add(self, Handler handler, int arity, int traits, keys, str usage, int timeout_at=*) except -1
+    cdef int add(self, Handler handler, int arity, int traits, spec, str usage, int timeout_at=*) except -1
 
 
 # Return the command with this name, in any case, or None.

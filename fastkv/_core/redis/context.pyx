@@ -9,8 +9,8 @@ from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, version_value_bytes
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.connection.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.declared_slot cimport declared_slot
 from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value, id_of

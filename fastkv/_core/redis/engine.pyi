@@ -1,12 +1,12 @@
 from collections.abc import Callable
 from typing import final
 
-from fastkv._core.redis.activity import Activity
 from fastkv._core.redis.commands.scripting import Scripts
+from fastkv._core.redis.connection.activity import Activity
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.growth import GrowthLimiter
-from fastkv._core.redis.kept_pops import KeptPops
-from fastkv._core.redis.scan_cursors import ScanCursors
+from fastkv._core.redis.helpers.scan_cursors import ScanCursors
+from fastkv._core.redis.internal_commands.kept_pops import KeptPops
+from fastkv._core.redis.leader.growth import GrowthLimiter
 from fastkv._core.state.keyspace import Keyspace
 
 @final

@@ -11,13 +11,13 @@ from fastkv._core.frontend.acl cimport Grants, decode_grants, look_up_grants
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.record cimport record_type, record_value
-from fastkv._core.redis.activity cimport SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.changes cimport Change, key_of
-from fastkv._core.redis.collection cimport MAX_LIKELY_PAGES, likely_pages
+from fastkv._core.redis.collections.collection cimport MAX_LIKELY_PAGES, likely_pages
 from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.connection.activity cimport SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.context cimport Command, Context, Shared
-from fastkv._core.redis.growth cimport GrowthLimiter
+from fastkv._core.redis.leader.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
     Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED, TRACKED, TRACKS_READS,
@@ -40,11 +40,11 @@ from fastkv._core.redis.commands.databases import DIRECT_FLUSH, flush_directly
 from fastkv._core.redis.commands.scripting import LOAD_SCRIPT, Scripts, load_script
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
-from fastkv._core.redis.renew_logins import RENEW_LOGINS, renew_logins
-from fastkv._core.redis.scan_cursors import ScanCursors
-from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
-from fastkv._core.redis.sweep import SWEEP, sweep
+from fastkv._core.redis.helpers.scan_cursors import ScanCursors
+from fastkv._core.redis.internal_commands.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
+from fastkv._core.redis.internal_commands.renew_logins import RENEW_LOGINS, renew_logins
+from fastkv._core.redis.internal_commands.set_quota import SET_QUOTA, set_quota
+from fastkv._core.redis.internal_commands.sweep import SWEEP, sweep
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 log = logging.getLogger(__name__)

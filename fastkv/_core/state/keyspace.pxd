@@ -57,7 +57,7 @@ cdef class Keyspace:
     cdef readonly Quotas quotas
     cdef readonly Slots slots        # None unless the cluster is sharded
     cdef readonly AuthState auth     # users, roles and tokens
-    cdef readonly dict logins        # the records of logins by group; see `_core/redis/renew_logins.pyx`
+    cdef readonly dict logins        # the records of logins by group; see `renew_logins.pyx`
     cdef readonly Recency recency
     cdef public KeyCounter read_keys     # both are None unless an operator is looking for hot keys
     cdef public KeyCounter written_keys

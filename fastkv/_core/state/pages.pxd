@@ -1,7 +1,8 @@
 # The private key space, which holds the pages of large collections. Header only.
 #
 # The record of a collection's key holds its *head*: `u8 HEAD_FORMAT | u64 ID | u64 last page number | …`. A small
-# collection is entirely in its head, and has ID 0. `_core/redis/collection.pyx` defines the rest, and the pages.
+# collection is entirely in its head, and has ID 0. `_core/redis/collections/collection.pyx` defines the rest, and the
+# pages.
 #
 # | Key in PRIVATE_DB | Value |
 # |---|---|
@@ -10,7 +11,7 @@
 # | `c`; `f`, name; `l`, name | the Lua functions; see `_core/redis/commands/functions.pyx` |
 # | `n` | the last ID, as a u64 |
 # | `q` | the quotas; see `quotas.pyx` |
-# | `t`; `t`, group | the login tokens; see `_core/redis/renew_logins.pyx` |
+# | `t`; `t`, group | the login tokens; see `_core/redis/internal_commands/renew_logins.pyx` |
 # | `x`, deadline, digest | the key of a hash with a field that expires then; see `field_timers.pxd` |
 #
 # Deleting a collection only leaves a marker. The leader then deletes the pages, a few per entry.

@@ -7,10 +7,10 @@ from typing import TypeVar
 
 from fastkv.api.http.request import Context, Request
 from fastkv.errors import FastKVError
+from fastkv.model.shard_map import slot_of_range
 from fastkv.net.peer_address import format_address
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.trial import Finding, describe_client
-from fastkv.shard_map import slot_of_range
 
 T = TypeVar("T")
 

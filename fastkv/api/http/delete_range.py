@@ -18,11 +18,11 @@ from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_exception
 from fastkv.errors import FastKVError, TooManyKeys
+from fastkv.model.shard_map import slot_of_range
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
 from fastkv.service.paged_deletion import Outcome, Tally, delete_each_key
 from fastkv.service.results import Failure, WriteResult
 from fastkv.service.trial import Finding
-from fastkv.shard_map import slot_of_range
 from fastkv.wire.requests import DeleteRange
 
 CONDITIONS = (b"if-match", b"if-none-match")

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from fastkv._core.codes import Consistency, Status
-from fastkv._core.redis.collection import hashed
+from fastkv._core.redis.collections.collection import hashed
 from fastkv._core.redis.requests import Watches, decode_list
 from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.kv import key_not_found
@@ -21,9 +21,9 @@ from fastkv.api.http.ownership import require_slot
 from fastkv.api.http.params import Params, excerpt, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
+from fastkv.model.shard_map import slot_of
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.results import Failure
-from fastkv.shard_map import slot_of
 from fastkv.wire.resp import parse_reply
 
 PREFIX = b"/elements/"

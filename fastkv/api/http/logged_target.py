@@ -7,9 +7,9 @@ from itertools import chain
 from urllib.parse import unquote_to_bytes
 
 from fastkv.api.http import diagnosis, elements, kv, scan, tree, watch
-from fastkv.redaction import HIDDEN, redact
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.diagnostics.slow_log import logged_key
+from fastkv.support.redaction import HIDDEN, redact
 
 MAX_TARGET_BYTES = 256
 MAX_EXAMINED_BYTES = 4 * MAX_TARGET_BYTES

@@ -10,7 +10,7 @@ from fastkv._core.codes import Status
 from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.request import Context
 from fastkv.api.http.responses import error_from_status
-from fastkv.shard_map import slot_of_range
+from fastkv.model.shard_map import slot_of_range
 
 
 def require_slot(context: Context, start: bytes, end: bytes | None = None) -> None:

@@ -6,8 +6,8 @@ from urllib.parse import quote_from_bytes
 
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import NO_STORE, RETRY_AFTER, HttpError
+from fastkv.model.shard_map import slot_of_range
 from fastkv.service.node_service import NodeService
-from fastkv.shard_map import slot_of_range
 from fastkv.wire.shards import moved_slot
 
 _UNESCAPED = "!$%&'()*+,/:;=?@"

@@ -9,7 +9,7 @@ from typing import Any
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.glob import literal_prefix
+from fastkv._core.redis.helpers.glob import literal_prefix
 from fastkv.api.http.cross_shard import note_range
 from fastkv.api.http.elements import DEFAULT_LIMIT, MAX_LIMIT, json_fields
 from fastkv.api.http.params import Params, excerpt, invalid

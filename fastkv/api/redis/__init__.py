@@ -10,9 +10,9 @@ The engine executes every command on keys, and the connection sends most of them
 * `command_table` defines the command descriptor.
 * `commands/` has their handlers, including the transactions that the connection does not send itself, and the pops that
   have to wait. `messaging/` has pub/sub.
-* `discovery` tells clients which nodes to use, and `failover` sends them to another one.
-* `client_pause` holds commands during CLIENT PAUSE. `acl_rules` and `denial_log` have what ACL reports.
-* `script_sharing` and `script_flushes` keep the nodes' script caches alike. `script_calls` has what Lua asks a node.
+* `topology/` tells clients which nodes to use, and sends them to another one.
+* `client_pause` holds commands during CLIENT PAUSE. `acl/` has what ACL reports and changes.
+* `scripts/` keeps the nodes' script caches alike, and answers what Lua asks a node.
 * `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
 See docs/redis.md for the user documentation.

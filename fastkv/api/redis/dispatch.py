@@ -9,16 +9,15 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from fastkv._core.redis.activity import (
+from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.connection.activity import (
     MONITORED_ARGUMENT_BYTES,
     MONITORED_ARGUMENTS,
     SLOW_ARGUMENT_BYTES,
     SLOW_ARGUMENTS,
     abbreviate,
 )
-from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis import proxied
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
     acl,
@@ -42,10 +41,11 @@ from fastkv.api.redis.diagnostics.slow_commands import redact
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.paused_commands import hold, is_write
-from fastkv.api.redis.planned_failover import redirect
 from fastkv.api.redis.replies import OK, CommandError, Reply, ReplySequence
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.topology import proxied
+from fastkv.api.redis.topology.planned_failover import redirect
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import ANONYMOUS
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from fastkv._core.limits import Limit, refusal
-from fastkv._core.redis.glob import match_within
+from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.replies import CommandError
 from fastkv.config.settings import DEFAULT_PATTERN_STEPS
 from fastkv.service.slices import pause

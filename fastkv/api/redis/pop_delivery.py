@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
-from fastkv._core.redis.kept_pops import undo_record
-from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv._core.redis.connection.redis_connection import RedisConnection
+from fastkv._core.redis.internal_commands.kept_pops import undo_record
 from fastkv.node.redis.pop_recovery import PopRecovery
 
 POLL_S = 0.1

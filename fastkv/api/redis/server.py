@@ -12,30 +12,30 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
-from fastkv._core.redis.client_state import FastPath
 from fastkv._core.redis.commands.dump import set_dump_target
+from fastkv._core.redis.connection.client_state import FastPath
+from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.lua.interpreter import set_redis_version
-from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
 from fastkv.api.receive_budget import ReceiveBudget
-from fastkv.api.redis import master, planned_failover
-from fastkv.api.redis.agreement import is_uninformed, wait_until_informed
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
-from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.globs import set_max_steps
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
-from fastkv.api.redis.moved_slots import SlotFollower
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import CommandError, encode
-from fastkv.api.redis.script_calls import ScriptCalls
+from fastkv.api.redis.scripts.script_calls import ScriptCalls
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
-from fastkv.api.redis.shard import list_endpoints
+from fastkv.api.redis.topology import master, planned_failover
+from fastkv.api.redis.topology.agreement import is_uninformed, wait_until_informed
+from fastkv.api.redis.topology.failover import FailoverMonitor
+from fastkv.api.redis.topology.moved_slots import SlotFollower
+from fastkv.api.redis.topology.shard import list_endpoints
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit

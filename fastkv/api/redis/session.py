@@ -13,19 +13,18 @@ from typing import Any, cast
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
-from fastkv._core.redis.client_state import FastPath, MessageRoute
-from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv._core.redis.connection.client_state import FastPath, MessageRoute
+from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.memory_costs import strings_bytes
-from fastkv.api.redis.acl_rules import escape_name
+from fastkv.api.redis.acl.acl_rules import escape_name
+from fastkv.api.redis.acl.denial_log import Denial, DenialLog
 from fastkv.api.redis.client_info import ClientInfo, ProxyStage, shown
 from fastkv.api.redis.client_pause import ClientPause, PauseMode
-from fastkv.api.redis.denial_log import Denial, DenialLog
 from fastkv.api.redis.diagnostics.command_stats import CommandStats
 from fastkv.api.redis.diagnostics.monitor import Monitor
 from fastkv.api.redis.diagnostics.slow_commands import log_slow_command
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, REDIS_CHANNEL_DENIED, TIMEOUT_TICKS, error_for_status
-from fastkv.api.redis.master import MasterTracker
 from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
@@ -33,11 +32,12 @@ from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
 from fastkv.api.redis.replies import CommandError, EncodedReply, Reply
-from fastkv.api.redis.script_sharing import ScriptSharing
+from fastkv.api.redis.scripts.script_sharing import ScriptSharing
 from fastkv.api.redis.service_call import call_service, to_reply
+from fastkv.api.redis.topology.master import MasterTracker
 from fastkv.api.redis.watched_keys import WatchedKeys
-from fastkv.capabilities import Capabilities
 from fastkv.config.memory_budget import MemoryBudget
+from fastkv.model.capabilities import Capabilities
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback

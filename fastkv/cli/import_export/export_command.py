@@ -15,22 +15,23 @@ from urllib.parse import quote
 import click
 
 from fastkv.cli.client_factory import selected_db
-from fastkv.cli.import_export import collection_json, csv_format, expiry
-from fastkv.cli.import_export.collection_export import CollectionExport, Found
-from fastkv.cli.import_export.database_scan import DatabaseScan
-from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES
-from fastkv.cli.import_export.rdb_download import download_rdb
-from fastkv.cli.import_export.records import from_base64
-from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.connections import resp_client
 from fastkv.cli.import_export.shard_sources import each_shard, find_shards
-from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
+from fastkv.import_export.collections.collection_export import CollectionExport, Found
+from fastkv.import_export.database_scan import DatabaseScan
+from fastkv.import_export.formats import collection_json, csv_format, expiry
+from fastkv.import_export.formats.detect_format import UNSUPPORTED_SUFFIXES
+from fastkv.import_export.records import from_base64
+from fastkv.import_export.redis.rdb_download import download_rdb
+from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.rdb.target import VALKEY, normalize_target
+from fastkv.support.json_codec import dumps, loads
 
 REPORT_EVERY = 1000
 MAX_REPORTED_KEYS = 10
@@ -207,7 +208,7 @@ def _write_rdb(
 ) -> None:
     with (
         exit_on_error(as_json=as_json),
-        RespClient(endpoints, timeout_s, cluster=cluster) as resp,
+        resp_client(endpoints, timeout_s, cluster=cluster) as resp,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):

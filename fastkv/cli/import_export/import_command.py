@@ -22,25 +22,26 @@ import click
 from click.core import ParameterSource
 
 from fastkv.cli.client_factory import async_client, selected_db
-from fastkv.cli.import_export import append_only
-from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
-from fastkv.cli.import_export.charset import open_text
-from fastkv.cli.import_export.database_choice import DatabaseChoice
-from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
-from fastkv.cli.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
-from fastkv.cli.import_export.follow.command import follow_redis
+from fastkv.cli.import_export.connections import resp_client
+from fastkv.cli.import_export.follow_command import follow_redis
 from fastkv.cli.import_export.libraries import load_libraries
-from fastkv.cli.import_export.rdb import is_rdb, read_rdb
-from fastkv.cli.import_export.records import BadImportError, Entry, Refused
-from fastkv.cli.import_export.redis_source import RedisSource
-from fastkv.cli.import_export.redis_url import names_server
-from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.source_database import choose_for_url
 from fastkv.cli.node_identity import require_related
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, argument_bytes, exit_on_error, print_json, progress_bar
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import AsyncClient
 from fastkv.errors import ChangeRefused, FastKVError
+from fastkv.import_export.bulk_load import ImportSummary, Leased, Policy, store
+from fastkv.import_export.database_choice import DatabaseChoice
+from fastkv.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
+from fastkv.import_export.formats import append_only
+from fastkv.import_export.formats.charset import open_text
+from fastkv.import_export.formats.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
+from fastkv.import_export.formats.rdb import is_rdb, read_rdb
+from fastkv.import_export.records import BadImportError, Entry, Refused
+from fastkv.import_export.redis.redis_source import RedisSource
+from fastkv.import_export.redis.redis_url import names_server
 
 GARBAGE_THRESHOLD = 100_000
 COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "delete", "delete_prefix", "dry_run"}
@@ -182,7 +183,7 @@ def import_(
         exit_on_error(as_json=as_json),
         _read(file, kind, encoding, timeout_s, choice, outcome.notes, header=header, partial=partial) as source,
         progress_bar("import", quiet=as_json) as report,
-        RespClient(endpoints, timeout_s) as resp,
+        resp_client(endpoints, timeout_s) as resp,
     ):
         _check_target(endpoints, timeout_s)
         if source.shard:
@@ -284,7 +285,7 @@ def _read(
         if not partial:
             redis.check_complete()
         if redis.url_db is not None:
-            choice = choice.for_url(redis.url_db)
+            choice = choose_for_url(choice, redis.url_db)
         databases = _redis_databases(redis, choice)
         if databases is None:
             notes.append("only database 0 is read, because Redis does not let this user list the others")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 
-from fastkv.cli.import_export.records import Refused
-from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.import_export.shard_sources import each_shard
 from fastkv.cli.output import escape_bytes
+from fastkv.import_export.records import Refused
+from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.wire.resp import ReplyError
 
 

@@ -7,11 +7,12 @@ from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.connections import resp_client
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.client import Client
 from fastkv.codec import prefix_end
-from fastkv.shard_map import Shard, slot_of_range
+from fastkv.import_export.redis.resp_client import RespClient
+from fastkv.model.shard_map import Shard, slot_of_range
 
 
 @contextmanager
@@ -31,6 +32,6 @@ def each_shard(endpoints: str, timeout_s: float, prefix: bytes) -> Generator[tup
         for name, each in (chosen or {"": endpoints}).items():
             with (
                 connect(each, timeout=timeout_s, follow_leader=not shards, cluster=name) as kv,
-                RespClient(each, timeout_s, cluster=name) as resp,
+                resp_client(each, timeout_s, cluster=name) as resp,
             ):
                 yield kv, resp

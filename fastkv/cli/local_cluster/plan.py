@@ -337,7 +337,7 @@ def default_etcd_ports(plan: ClusterPlan) -> Sequence[int]:
 
     A cluster on other ports gets none, because it probably runs beside the usual one.
     """
-    from fastkv.chaos.etcd_adapter import why_unavailable  # only `up` needs these imports
+    from fastkv.chaos.workloads.etcd_adapter import why_unavailable  # only `up` needs these imports
 
     first = next(iter(plan.nodes.values())).server
     if first.raft_port != RAFT_PORT or first.etcd_port or plan.shard_configs:

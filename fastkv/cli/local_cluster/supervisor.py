@@ -14,8 +14,8 @@ from typing import Any
 from fastkv.cli.local_cluster.plan import ClusterPlan, node_environment
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
 from fastkv.cli.output import Exit
-from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.server.signals import stop_signals
+from fastkv.support.nonblocking_stream import NonblockingStream
 
 STOP_DEADLINE_S = 15.0
 CLEAN_RETURN_CODES = (0, -signal.SIGTERM)

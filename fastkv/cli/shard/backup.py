@@ -18,11 +18,11 @@ from fastkv.cli.shard.backup_run import BackupRun, describe_endpoints
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.snapshot import USE_DIRECTORY, exit_on_file_error, lower_priority, print_saved, warn_if_unverified
 from fastkv.errors import BackupExists, BadBackup, ChangeRefused, FastKVError
+from fastkv.model.shard_map import Shard
 from fastkv.offline.backup_files import receive_backup, store_backup
 from fastkv.offline.backup_sets import file_name, new_set_name
 from fastkv.offline.destinations import Destination, Directory, Remote
 from fastkv.offline.retention import Policy, apply_to_file, apply_to_set
-from fastkv.shard_map import Shard
 
 
 def save(clusters: Clusters, shard: Shard, file: Path) -> dict[str, Any]:

@@ -9,10 +9,10 @@ from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, send_report
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, StorageError, Unsupported, WrongCluster
+from fastkv.model.shard_map import Shard, resolve
 from fastkv.offline.backup_files import store_backup
 from fastkv.offline.backup_sets import SetWriter, StoredSet, find_sets
 from fastkv.offline.destinations import Destination
-from fastkv.shard_map import Shard, resolve
 from fastkv.wire.shards import RESTORED, Description
 
 

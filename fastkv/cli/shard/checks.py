@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.waiting import NotYet
 from fastkv.errors import ChangeRefused, FastKVError, NotDone
-from fastkv.shard_map import Shard
+from fastkv.model.shard_map import Shard
 from fastkv.wire.shards import Description, NodeReport
 
 MUST_BE_EQUAL = frozenset({

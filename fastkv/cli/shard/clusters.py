@@ -19,7 +19,7 @@ from fastkv.client.marshalling import error_from_reply
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Opcode, Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported, WrongCluster
-from fastkv.shard_map import Endpoints, Shard, resolve
+from fastkv.model.shard_map import Endpoints, Shard, resolve
 from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, encode_claim
 
 T = TypeVar("T")

@@ -17,8 +17,8 @@ from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.waiting import NotYet
 from fastkv.config import NodeConfig, load_config, load_file
 from fastkv.errors import FastKVError, NotDone, RestoreRefused
+from fastkv.model.shard_map import Endpoints, Shard, Split
 from fastkv.offline.backup_files import read_trailer
-from fastkv.shard_map import Endpoints, Shard, Split
 from fastkv.wire.shards import STANDBY, Description, NodeReport
 
 STDERR = 2

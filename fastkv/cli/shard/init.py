@@ -8,14 +8,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from fastkv.cli.import_export.follow.target import STATE_KEY
-from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.connections import resp_client
 from fastkv.cli.shard.checks import check_joining, check_login, nodes_behind
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import Decisions, Displaced, Plan, Step, claim_of, is_serving, plan
 from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed, until_done
 from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated, WrongType
-from fastkv.shard_map import ALL_SLOTS, Shard, format_slots, parse_slots, resolve
+from fastkv.import_export.follow.target import STATE_KEY
+from fastkv.model.shard_map import ALL_SLOTS, Shard, format_slots, parse_slots, resolve
 from fastkv.wire.shards import ACTIVE, STANDBY, Description
 
 
@@ -88,7 +88,7 @@ async def _has_keys(clusters: Clusters, cluster: Shard) -> bool:
 
 def _read_import_state(clusters: Clusters, cluster: Shard) -> dict[str, Any] | None:
     """Return what `fastkv import --follow` has recorded in a cluster, if anything."""
-    with RespClient(clusters.endpoints_of(cluster), clusters.timeout_s, cluster=cluster.name) as client:
+    with resp_client(clusters.endpoints_of(cluster), clusters.timeout_s, cluster=cluster.name) as client:
         state = client.run(0, lambda connection: connection.call("HGET", STATE_KEY, "state"), what="the import's state")
     return None if state is None else dict(json.loads(state))
 

@@ -11,7 +11,7 @@ import click
 
 from fastkv.cli.options import Seconds
 from fastkv.cli.output import print_json
-from fastkv.shard_map import Shard
+from fastkv.model.shard_map import Shard
 
 wait_option = partial(
     click.option, "--wait", "wait_s", type=Seconds(min=0.1), default=600.0, show_default=True, metavar="SECONDS",

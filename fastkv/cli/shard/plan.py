@@ -13,7 +13,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from fastkv.errors import ChangeRefused
-from fastkv.shard_map import (
+from fastkv.model.shard_map import (
     MAX_SHARDS,
     SLOT_COUNT,
     Shard,

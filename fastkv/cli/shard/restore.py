@@ -21,9 +21,9 @@ from fastkv.cli.shard.plan import Decisions, is_serving
 from fastkv.cli.shard.waiting import until_done
 from fastkv.cli.snapshot import exit_on_file_error
 from fastkv.errors import BadBackup, RestoreRefused
+from fastkv.model.shard_map import Shard, field, format_slots, missing_slots
 from fastkv.offline.backup_files import read_trailer
 from fastkv.offline.backup_sets import INCOMPLETE_MANIFEST, MANIFEST
-from fastkv.shard_map import Shard, field, format_slots, missing_slots
 
 if TYPE_CHECKING:
     from fastkv.cli.shard.deploy import NewCluster

@@ -10,7 +10,7 @@ from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import is_serving
 from fastkv.cli.shard.waiting import POLL_S, NotYet, Report, Unconfirmed
 from fastkv.errors import ChangeRefused, NotDone, WrongCluster
-from fastkv.shard_map import Shard, ShardRecord, ShardStage, Split, format_slots
+from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, format_slots
 from fastkv.wire.shards import STANDBY, START_AGAIN, UNUSED, Description
 
 CHECK_VALID_S = 5.0

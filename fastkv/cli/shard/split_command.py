@@ -20,7 +20,7 @@ from fastkv.cli.shard.trial import confirm_first_split, yes_option
 from fastkv.cli.shard.waiting import until_done
 from fastkv.cli.snapshot import exit_on_file_error
 from fastkv.errors import ChangeRefused
-from fastkv.shard_map import Shard, format_slots, parse_slots
+from fastkv.model.shard_map import Shard, format_slots, parse_slots
 from fastkv.wire.shards import STANDBY, Description
 
 shard_option = click.option("--shard", "name", default="", help="The shard. [default: the one at --endpoints]")

@@ -13,7 +13,7 @@ from fastkv.cli.shard.clusters import Clusters, is_same_cluster
 from fastkv.cli.shard.plan import claim_of, is_serving
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError, PermissionDenied
-from fastkv.shard_map import Shard, ShardStage, format_slots, resolve
+from fastkv.model.shard_map import Shard, ShardStage, format_slots, resolve
 from fastkv.wire.shards import STANDBY, Description
 
 ADVICE: dict[str, str] = {

@@ -13,7 +13,7 @@ import click
 from fastkv.cli.output import escape_for_terminal
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.errors import FastKVError
-from fastkv.shard_map import ALL_SLOTS, Shard, ShardStage
+from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardStage
 from fastkv.wire.shards import Description
 
 LATE_START_S = 60

@@ -8,7 +8,6 @@ import sys
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.json_codec import standard_dumps
 from fastkv.cli.options import data_options
 from fastkv.cli.output import Exit, exit_on_error, print_json
 from fastkv.cli.raw_args import read_all
@@ -16,6 +15,7 @@ from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.errors import PreconditionFailed
+from fastkv.support.json_codec import standard_dumps
 
 
 @click.command()

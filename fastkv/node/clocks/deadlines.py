@@ -6,7 +6,7 @@ API token, does not: it is the more exact, the closer cluster time is to the wal
 
 from __future__ import annotations
 
-from fastkv._core.redis.renew_logins import last_expiry_ms
+from fastkv._core.redis.internal_commands.renew_logins import last_expiry_ms
 from fastkv._core.state.apply import Table
 
 

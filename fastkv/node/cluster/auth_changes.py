@@ -9,10 +9,10 @@ from typing import Any
 from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.shards.slots import Slots
-from fastkv.capabilities import EXTENDED_USERS_MIN_VERSION, Capabilities, capabilities_of
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.auth_history import Stamp, has_history, record_change
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.capabilities import EXTENDED_USERS_MIN_VERSION, Capabilities, capabilities_of
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 

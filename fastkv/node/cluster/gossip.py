@@ -15,7 +15,7 @@ import orjson
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.limits import RequestLimits
-from fastkv._core.redis.growth import DiskState
+from fastkv._core.redis.leader.growth import DiskState
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft

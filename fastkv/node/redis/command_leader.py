@@ -19,8 +19,8 @@ from typing import Final
 from fastkv._core.codes import Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.redis.command_ingress import CommandIngress
-from fastkv._core.redis.executor import Executor, Job
+from fastkv._core.redis.connection.command_ingress import CommandIngress
+from fastkv._core.redis.leader.executor import Executor, Job
 from fastkv._core.redis.requests import Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime

@@ -21,8 +21,8 @@ from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.marks import mark
-from fastkv._core.redis.command_ingress import CommandIngress
-from fastkv._core.redis.executor import Job
+from fastkv._core.redis.connection.command_ingress import CommandIngress
+from fastkv._core.redis.leader.executor import Job
 from fastkv._core.redis.requests import CommandBatch, Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters, Transport

@@ -1,6 +1,7 @@
 """Returns the popped elements that have not reached this node's clients, and those kept for nodes that are gone.
 
-`_core/redis/kept_pops.pyx` has the commands. All are idempotent, so they are simply retried. See docs/adr/0067.
+`_core/redis/internal_commands/kept_pops.pyx` has the commands. All are idempotent, so they are simply retried. See
+docs/adr/0067.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
-from fastkv._core.redis.command_ingress import CommandIngress
-from fastkv._core.redis.kept_pops import KEEP, RECOVER, RELEASE, RETURN
+from fastkv._core.redis.connection.command_ingress import CommandIngress
+from fastkv._core.redis.internal_commands.kept_pops import KEEP, RECOVER, RELEASE, RETURN
 from fastkv._core.redis.requests import ENCODED_REPLY, decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip

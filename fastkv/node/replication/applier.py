@@ -13,11 +13,11 @@ from typing import Final
 from fastkv._core.log.entry import join_batches
 from fastkv._core.state.apply import Table
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
-from fastkv.raft_log_types import Segment
 
 MIN_JOINED: Final = 3
 

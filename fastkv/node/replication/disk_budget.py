@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fastkv._core.redis.growth import DiskState
+from fastkv._core.redis.leader.growth import DiskState
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import DiskFull
 from fastkv.storage.interfaces import Disk, DiskUsage, LogStore

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from fastkv.kv.entry_format import describe
+from fastkv.model.raft_log_types import Segment
 from fastkv.raft import RaftLog
-from fastkv.raft_log_types import Segment
 
 PAGE_BYTES = 1 << 20
 """The approximate bytes of log read for one page. It is small because a running node reads on its event loop."""

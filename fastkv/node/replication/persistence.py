@@ -8,9 +8,9 @@ tick.
 
 from __future__ import annotations
 
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.replication.raft_io import RaftSender
 from fastkv.raft import LEADER, Message, Raft
-from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
-from fastkv._core.redis.growth import DiskState, GrowthLimiter
+from fastkv._core.redis.leader.growth import DiskState, GrowthLimiter
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import DiskFull, StoreFull, StoreUnavailable
 from fastkv.node.cluster.gossip import Gossip

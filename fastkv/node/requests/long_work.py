@@ -13,11 +13,11 @@ from typing import Final
 
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks.cluster_time import MAX_GRACE_MS, MAX_GRACE_PERIOD_MS, ClusterTime
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import PeerStatus
 from fastkv.raft import LEADER, Raft
-from fastkv.raft_log_types import Segment
 
 _MS: Final = 1_000_000
 LONG_MS: Final = 50

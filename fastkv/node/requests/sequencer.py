@@ -1,7 +1,7 @@
 """Decides who may append to the leader's log next: the Redis engine, or the writes of the other APIs.
 
-Usually both may, because the engine executes on the entries in flight (`_core/redis/overlay.pyx`). When it cannot, the
-other writes are held back until it has run. They would otherwise keep it waiting for ever.
+Usually both may, because the engine executes on the entries in flight (`_core/redis/leader/overlay.pyx`). When it
+cannot, the other writes are held back until it has run. They would otherwise keep it waiting for ever.
 
     SHARED ◄──► DRAINING
       ▲ │          │
@@ -19,7 +19,7 @@ from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.txn_codec import has_only_keep_alives
 from fastkv._core.marks import mark
-from fastkv._core.redis.overlay import Overlay
+from fastkv._core.redis.leader.overlay import Overlay
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Raft

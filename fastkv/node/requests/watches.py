@@ -25,7 +25,7 @@ from fastkv._core.state.shards.slots import Slots, moved_message
 from fastkv._core.unix_time import shift_events
 from fastkv.kv.change_history import ChangeRun
 from fastkv.kv.state_machine import StateMachine
-from fastkv.shard_map import slot_of, slot_of_range
+from fastkv.model.shard_map import slot_of, slot_of_range
 
 CATCH_UP_CHUNK_BYTES = 256 << 10
 """The bytes of history that are scanned for one watch at a time."""

@@ -18,6 +18,7 @@ from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.txn_codec import may_add_data
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.node.requests.auth_guard import OUTDATED_STAMP, AuthGuard
@@ -32,7 +33,6 @@ from fastkv.node.requests.pending_writes import (
 )
 from fastkv.node.requests.sequencer import Sequencer
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
-from fastkv.raft_log_types import Segment
 from fastkv.support.invariants import require
 from fastkv.wire.peer import encode_forward
 

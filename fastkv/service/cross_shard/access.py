@@ -10,12 +10,12 @@ from typing import NamedTuple, Protocol, TypeVar
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import FastKVError, ProtocolError, RequestError, Unavailable, Unsupported, error_for
+from fastkv.model.shard_map import Shard
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.results import Failure, Page, WriteResult, decode_write
 from fastkv.service.shards.local import result_of
 from fastkv.service.shards.service import ShardService
-from fastkv.shard_map import Shard
 from fastkv.wire.client import decode_write_result, encode_scan_request
 from fastkv.wire.http import HttpPart, HttpRequest
 from fastkv.wire.requests import Delete, DeleteRange, Range, encode_write, scan_request

@@ -12,9 +12,9 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Generic, Protocol, TypeVar
 
 from fastkv.errors import CursorExpired, FastKVError, Moved, NoSlots, Unavailable, WrongCluster
+from fastkv.model.shard_map import ALL_SLOTS, Shard, format_slots, resolve
 from fastkv.service.cross_shard.access import Access
 from fastkv.service.shards.service import ShardService
-from fastkv.shard_map import ALL_SLOTS, Shard, format_slots, resolve
 from fastkv.wire.shards import ACTIVE, RESTORED, STANDBY, UNSHARDED, Description
 
 T = TypeVar("T")

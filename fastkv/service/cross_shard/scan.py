@@ -10,9 +10,9 @@ import heapq
 from dataclasses import replace
 from operator import itemgetter
 
+from fastkv.model.shard_map import Shard, slot_of
 from fastkv.service.cross_shard.access import Access
 from fastkv.service.results import Page
-from fastkv.shard_map import Shard, slot_of
 from fastkv.wire.client import encode_scan_page, split_scan_page
 from fastkv.wire.requests import Range
 from fastkv.wire.shards import Description

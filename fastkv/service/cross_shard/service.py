@@ -11,6 +11,7 @@ from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
 from fastkv.config import NodeConfig
 from fastkv.errors import Moved, PermissionDenied
+from fastkv.model.shard_map import ALL_SLOTS, Shard, slot_of_range
 from fastkv.service.authentication import Authenticator
 from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
 from fastkv.service.cross_shard.coverage import Coverage
@@ -21,7 +22,6 @@ from fastkv.service.encoded import may_read
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.results import Page
 from fastkv.service.shards.service import ShardService
-from fastkv.shard_map import ALL_SLOTS, Shard, slot_of_range
 from fastkv.wire.requests import Range
 
 MAX_UNMERGED_PAGES = 16

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
-from fastkv._core.redis.glob import match_within
+from fastkv._core.redis.helpers.glob import match_within
 from fastkv.errors import error_for
 from fastkv.service.diagnostics.key_usage import PART_S, SEGMENT, SLICE_KEYS, Measured
 from fastkv.service.slices import in_chunks, pause

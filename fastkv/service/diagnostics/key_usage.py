@@ -14,7 +14,7 @@ from operator import itemgetter
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_range
-from fastkv._core.redis.key_sizes import measure_keys
+from fastkv._core.redis.collections.key_sizes import measure_keys
 from fastkv._core.state.keyspace import Keyspace
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.codec.items import TYPE_NAMES

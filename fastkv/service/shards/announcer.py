@@ -10,9 +10,9 @@ from contextlib import closing
 from dataclasses import replace
 
 from fastkv.errors import FastKVError
+from fastkv.model.shard_map import Shard
 from fastkv.service.shards.remote import TIMEOUT_S, Connect
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard
 from fastkv.wire.shards import Ask, Description
 
 log = logging.getLogger(__name__)

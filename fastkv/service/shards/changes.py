@@ -23,12 +23,7 @@ from typing import Any
 
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, FastKVError, Unavailable
-from fastkv.service.shards.local import LocalShard, stage_of
-from fastkv.service.shards.remote import Connect
-from fastkv.service.shards.standby import cancelled
-from fastkv.service.shards.topology import Topology
-from fastkv.service.shards.users import SharedUsers
-from fastkv.shard_map import (
+from fastkv.model.shard_map import (
     ALL_SLOTS,
     MAX_SHARDS,
     TRANSITIONS,
@@ -44,6 +39,11 @@ from fastkv.shard_map import (
     resolve,
     upper_half,
 )
+from fastkv.service.shards.local import LocalShard, stage_of
+from fastkv.service.shards.remote import Connect
+from fastkv.service.shards.standby import cancelled
+from fastkv.service.shards.topology import Topology
+from fastkv.service.shards.users import SharedUsers
 from fastkv.wire.shards import ACTIVE, RETRY, STANDBY, Ask, Description
 
 Request = Mapping[str, Any]

@@ -12,10 +12,10 @@ import time
 from itertools import combinations
 from typing import NamedTuple
 
+from fastkv.model.shard_map import Shard, format_slots
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.topology import CALLER_TTL_S, Topology
-from fastkv.shard_map import Shard, format_slots
 from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)

@@ -8,13 +8,13 @@ from dataclasses import replace
 
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import FastKVError
+from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, missing_slots
 from fastkv.service.shards.changes import roll_back_release
 from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard, ShardRecord, ShardStage, missing_slots
 from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)

@@ -16,8 +16,8 @@ from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, error_for
+from fastkv.model.shard_map import TRANSITIONS, Endpoints, Shard, ShardRecord, ShardStage
 from fastkv.node import Node
-from fastkv.shard_map import TRANSITIONS, Endpoints, Shard, ShardRecord, ShardStage
 from fastkv.support.invariants import InvariantViolation, require
 from fastkv.wire.shards import ACTIVE, RESTORED, RETRY, STANDBY, UNSHARDED
 

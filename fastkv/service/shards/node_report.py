@@ -8,9 +8,9 @@ from typing import Any
 
 from fastkv.config import OFF, NodeConfig
 from fastkv.errors import FastKVError, NotDone
+from fastkv.model.shard_map import Shard
 from fastkv.node import Node
 from fastkv.service.shards.remote import Connect
-from fastkv.shard_map import Shard
 from fastkv.storage.restore_origin import read_origin
 from fastkv.wire.shards import Ask, NodeReport
 

@@ -15,6 +15,7 @@ from fastkv.config import NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError
 from fastkv.kv.auth import changes_of
+from fastkv.model.shard_map import Endpoints, ShardStage, field, resolve
 from fastkv.node import Node
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
@@ -32,7 +33,6 @@ from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Spawn, Topology
 from fastkv.service.shards.users import SharedUsers
-from fastkv.shard_map import Endpoints, ShardStage, field, resolve
 from fastkv.wire.shards import ACTIVE, START_AGAIN, Ask, Description, decode_claim, decode_messages
 
 DESCRIPTION_AGE_S = 0.25

@@ -15,10 +15,10 @@ from typing import Any
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused
+from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, resolve
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import Connect, Link
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard, ShardRecord, ShardStage, resolve
 from fastkv.wire.shards import START_AGAIN, UNUSED, Ask, Description, Entries
 
 log = logging.getLogger(__name__)

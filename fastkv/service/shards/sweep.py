@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.sweep import SWEEP
+from fastkv._core.redis.internal_commands.sweep import SWEEP
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import error_for
 from fastkv.service.command_request import CommandReply, CommandRequest

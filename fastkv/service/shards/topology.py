@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from fastkv.model.shard_map import MAX_SHARDS, Shard, resolve
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S, Connect, RemoteShard
-from fastkv.shard_map import MAX_SHARDS, Shard, resolve
 from fastkv.wire.shards import ACTIVE, Description, decode_claim, encode_claim, encode_message
 
 Spawn = Callable[[Coroutine[Any, Any, None]], "asyncio.Task[None]"]

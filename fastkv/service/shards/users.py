@@ -8,14 +8,14 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 
 from fastkv._core.codes import Status
-from fastkv.capabilities import capabilities_of
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, Unavailable
 from fastkv.kv.auth import AuthDocument
 from fastkv.kv.auth_history import begin_history, merge
+from fastkv.model.capabilities import capabilities_of
+from fastkv.model.shard_map import Shard, ShardRecord
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
 from fastkv.service.shards.topology import Topology
-from fastkv.shard_map import Shard, ShardRecord
 from fastkv.wire.shards import ACTIVE, Ask, Description
 
 APPLY_POLL_S = 0.01

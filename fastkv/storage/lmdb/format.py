@@ -8,9 +8,9 @@ from pathlib import Path
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv.capabilities import capabilities_of
 from fastkv.errors import NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
+from fastkv.model.capabilities import capabilities_of
 from fastkv.version import __version__
 
 KIND = "lmdb-0.9"

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from fastkv._core.codes import ENTRY_HEADER_BYTES
 from fastkv.errors import StorageError
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal.format import (
     ENTRIES,
     MIN_SEGMENT_BYTES,

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.log import wal_record
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 
 Buffer = bytes | bytearray | memoryview
 

@@ -9,7 +9,7 @@ from typing import Protocol, Self
 
 from fastkv._core.log.entry import EntryBatch
 from fastkv.errors import DamagedLog
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 from fastkv.storage.wal.format import ENTRIES, WAL_RECORD_HEADER_BYTES, log_position, parse_record
 from fastkv.storage.wal.index import Extent, LogIndex
 from fastkv.storage.wal.recovery import segment_path, with_repair_hint

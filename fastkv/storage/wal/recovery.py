@@ -24,7 +24,7 @@ from fastkv._core.codes import ENTRY_HEADER_BYTES, Kind
 from fastkv._core.log import wal_record
 from fastkv._core.log.entry import EntryBatch
 from fastkv.errors import DamagedLog, StorageError, WrongDirectory
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.storage.direct_io import read_into_memory
 from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.wal.format import (

@@ -23,7 +23,7 @@ from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.wal_record import RecordChain
 from fastkv._core.log.wal_writer import WalWriter
 from fastkv.errors import DamagedLog
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.storage.interfaces import Recovered
 from fastkv.storage.wal.format import (
     ENTRIES,

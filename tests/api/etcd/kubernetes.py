@@ -20,7 +20,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.net.ca import CA_CERT, CertificateAuthority
 from tests.framework.cluster import eventually
 

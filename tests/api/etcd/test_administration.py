@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from fastkv.api.etcd.members import BAD_URLS, URL_EXISTS, parse_peer_url
 from fastkv.api.etcd.retries import CallError
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.raft import Member, Membership
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient

@@ -14,7 +14,7 @@ import pytest
 from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import pb
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient, etcd_client, log_in
 from tests.api.etcd.gateway import b64, fetch
 from tests.api.etcd.raw import RawClient, framed

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 import yaml
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from tests.api.etcd.kubernetes import START_TIMEOUT_S, program
 from tests.framework.clients import tls_files
 from tests.framework.cluster import eventually

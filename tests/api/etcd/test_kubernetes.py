@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from fastkv.net.ca import CA_CERT, CertificateAuthority
 from tests.api.etcd.kubernetes import ApiError, EtcdTls, Kubernetes, needs_kubernetes
 from tests.framework.cluster import Cluster, eventually

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import HOST
+from fastkv.chaos.local.ports import HOST
 from tests.api.etcd.kubernetes import needs_kubernetes
 
 COMMAND = [sys.executable, Path(__file__).parents[3] / "examples" / "kubernetes" / "run.py"]

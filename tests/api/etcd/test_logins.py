@@ -12,12 +12,12 @@ from unittest.mock import Mock
 import pytest
 import redis
 
-from fastkv._core.redis.renew_logins import MAX_UNGROUPED_LOGINS, RENEW_LOGINS
+from fastkv._core.redis.internal_commands.renew_logins import MAX_UNGROUPED_LOGINS, RENEW_LOGINS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
-from fastkv.capabilities import capabilities_of
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
+from fastkv.model.capabilities import capabilities_of
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins, login_id
 from fastkv.service.upgrade import legacy_logins

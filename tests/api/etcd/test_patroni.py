@@ -16,7 +16,7 @@ import psutil
 import psycopg
 import pytest
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.gateway import fetch
 from tests.framework.cluster import eventually

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import MAX_KEY_BYTES, KeyType
-from fastkv.capabilities import capabilities_of
+from fastkv.model.capabilities import capabilities_of
 from fastkv.service.node_service import NodeService
 from fastkv.service.results import TYPE_NAMES
 from tests.api.http.bodies import value_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.api.http import leases
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from tests.api.http.harness import HttpApi
 
 

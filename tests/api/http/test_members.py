@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.api.http.harness import HttpApi, MakeApi
 
 

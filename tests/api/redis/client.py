@@ -8,7 +8,7 @@ from typing import Any
 
 import hiredis
 
-from fastkv.chaos.polling import PATIENCE_S, eventually
+from fastkv.chaos.local.polling import PATIENCE_S, eventually
 from tests.reference.resp import read_reply
 
 OK = b"OK"

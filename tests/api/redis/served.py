@@ -14,8 +14,8 @@ from argon2 import PasswordHasher
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.session import Session
-from fastkv.chaos.polling import PATIENCE_S, until
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.polling import PATIENCE_S, until
+from fastkv.chaos.local.ports import free_ports
 from tests.api.redis.client import OK, Client
 from tests.framework.in_process import InProcessNode, running_node
 

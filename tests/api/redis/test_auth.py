@@ -11,8 +11,8 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.session import Session
-from fastkv.chaos.polling import PATIENCE_S
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.polling import PATIENCE_S
+from fastkv.chaos.local.ports import free_ports
 from fastkv.service import authentication
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.served import CHEAP_HASH, PASSWORD, Served

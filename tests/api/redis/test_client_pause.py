@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv._core.redis.client_state import FastPath
+from fastkv._core.redis.connection.client_state import FastPath
 from fastkv.api.redis.replies import encode
 from tests.api.redis.client import OK, Client
 from tests.api.redis.served import Served

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import redis
 
-from fastkv._core.redis import redis_connection
+from fastkv._core.redis.connection import redis_connection
 from fastkv.api.redis.errors import CODES
 from tests.api.redis.client import OK
 

@@ -14,8 +14,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from fastkv._core.frontend import base_connection
-from fastkv._core.redis import redis_connection
-from fastkv.chaos.polling import PATIENCE_S
+from fastkv._core.redis.connection import redis_connection
+from fastkv.chaos.local.polling import PATIENCE_S
 from fastkv.net.ca import CertificateAuthority
 from tests.api.redis.client import pack
 from tests.net.echo import client_context

@@ -6,7 +6,7 @@ import tracemalloc
 
 import pytest
 
-from fastkv._core.redis.scan_cursors import MAX_KEYS_BYTES, ScanCursors
+from fastkv._core.redis.helpers.scan_cursors import MAX_KEYS_BYTES, ScanCursors
 from fastkv.api.redis import globs
 from fastkv.api.redis.replies import encode
 from tests.api.redis.client import OK, Client, parse

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from fastkv._core.redis.glob import match_within
+from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import encode
 from fastkv.server import builder

@@ -7,7 +7,7 @@ from concurrent.futures import Future
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.chaos.polling import PATIENCE_S
+from fastkv.chaos.local.polling import PATIENCE_S
 from fastkv.service.principal import UNRESTRICTED
 from tests.api.redis.client import OK
 

@@ -16,9 +16,9 @@ from typing import Any, Self
 
 from click.testing import CliRunner, Result
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.cli import cli
-from fastkv.cli.import_export.follow.target import STATE_KEY
+from fastkv.import_export.follow.target import STATE_KEY
 from tests.api.redis.real_redis import RealRedis
 from tests.e2e.redis_collections import contents, raw_redis
 from tests.framework.cluster import Node, eventually

@@ -13,12 +13,13 @@ from typing import Any
 import pytest
 
 import fastkv
-from fastkv.cli.import_export import bulk_load, collection_export
-from fastkv.cli.import_export.collection_reader import CollectionReader
-from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements
-from fastkv.cli.import_export.records import Entry
-from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.config import Limits
+from fastkv.import_export import bulk_load
+from fastkv.import_export.collections import collection_export
+from fastkv.import_export.collections.collection_reader import CollectionReader
+from fastkv.import_export.collections.elements import CHUNK_ROWS, Elements
+from fastkv.import_export.records import Entry
+from fastkv.import_export.redis.resp_client import Connection, Interrupted, RespClient
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from tests.api.redis.real_redis import both_installed, redis_7_0

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from fastkv.cli.import_export.extra_keys import PAGE_KEYS
-from fastkv.cli.import_export.records import BadImportError
-from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.client import AsyncClient, connect
+from fastkv.import_export.extra_keys import PAGE_KEYS
+from fastkv.import_export.records import BadImportError
+from fastkv.import_export.redis.redis_source import RedisSource
 from tests.api.redis.real_redis import RealRedis, both_installed, redis_7_0
 from tests.cli.in_process import run
 from tests.e2e.redis_collections import raw_redis

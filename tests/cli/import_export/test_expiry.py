@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from fastkv.cli.import_export.records import to_base64
 from fastkv.client import AsyncClient, Client, Item, connect
+from fastkv.import_export.records import to_base64
 from tests.cli.in_process import run
 from tests.framework.clients import binary_client, cli_environment
 from tests.framework.cluster import Cluster, eventually

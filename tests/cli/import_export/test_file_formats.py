@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.cli.import_export import csv_format
-from fastkv.cli.import_export.cells import escape
-from fastkv.cli.import_export.charset import open_text
-from fastkv.cli.import_export.detect_format import read_entries
-from fastkv.cli.import_export.records import BadImportError, Entry, Refused, to_base64
+from fastkv.import_export.formats import csv_format
+from fastkv.import_export.formats.cells import escape
+from fastkv.import_export.formats.charset import open_text
+from fastkv.import_export.formats.detect_format import read_entries
+from fastkv.import_export.records import BadImportError, Entry, Refused, to_base64
 
 TABLE = 'key,value\nuser:john,John Doe\nuser:mary,"Major, Mary"\ncity,Zürich\nlines,"a\r\nb"\nempty,\n'
 PAIRS = {

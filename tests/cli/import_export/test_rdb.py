@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from redis import ResponseError
 
-from fastkv.cli.import_export.collection_reader import CollectionReader
-from fastkv.cli.import_export.rdb import read_rdb
-from fastkv.cli.import_export.records import BadImportError, Entry, Refused
+from fastkv.import_export.collections.collection_reader import CollectionReader
+from fastkv.import_export.formats.rdb import read_rdb
+from fastkv.import_export.records import BadImportError, Entry, Refused
 from fastkv.wire.resp import ReplyError
 from tests.api.redis.real_redis import RealRedis, both_installed, redis_7_0
 from tests.e2e.redis_collections import raw_redis

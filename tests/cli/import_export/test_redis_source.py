@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from fastkv.client import connect
 from fastkv.net.ca import CertificateAuthority
 from tests.api.redis.real_redis import both_installed, redis_7_0

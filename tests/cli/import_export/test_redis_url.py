@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.cli.import_export.records import BadImportError
-from fastkv.cli.import_export.redis_url import RedisUrl, names_server, parse_url
 from fastkv.client.addresses import Address
+from fastkv.import_export.records import BadImportError
+from fastkv.import_export.redis.redis_url import RedisUrl, names_server, parse_url
 
 HOST, SOCKET = Address("h", 6379), Path("/run/r.sock")
 UNVERIFIED = {"ssl_cert_reqs": "none", "ssl_check_hostname": "false"}

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.cli.import_export.resp_client import Connection
+from fastkv.import_export.redis.resp_client import Connection
 from tests.api.redis.real_redis import both_installed
 from tests.cli.import_export.following import running_redis
 from tests.e2e.redis_collections import contents

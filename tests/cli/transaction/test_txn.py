@@ -91,7 +91,7 @@ def test_what_scan_prints_can_be_pasted(key: bytes, value: bytes) -> None:
 
 
 def base64(data: bytes) -> str:
-    from fastkv.cli.import_export.records import to_base64
+    from fastkv.import_export.records import to_base64
 
     return to_base64(data)
 

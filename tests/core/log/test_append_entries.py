@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from fastkv._core.codes import FRAME_HEADER_BYTES
 from fastkv._core.log.append_entries import encode_append, fill, parse_append
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
-from fastkv.raft_log_types import Segment
+from fastkv.model.raft_log_types import Segment
 from tests.core.strategies import damaged, entry_lists, u64
 from tests.reference import append_entries as reference
 from tests.reference.entry import encode_batch

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 
-from fastkv._core.redis.rdb_writer import crc64
+from fastkv._core.redis.helpers.rdb_writer import crc64
 from tests.core.redis.local import words
 
 SMALL_VALUES = [

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.api.etcd.kubernetes import Kubernetes, needs_kubernetes
 from tests.deploy.helm.chart import CHART, extract_first_chart
 from tests.framework.cluster import eventually, running_cluster

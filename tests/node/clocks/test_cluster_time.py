@@ -11,14 +11,14 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
-from fastkv.capabilities import capabilities_of
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.capabilities import capabilities_of
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, MemoryLagRecord
 from fastkv.raft import FOLLOWER, LEADER, Raft
-from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import TTL_FLAG
 from tests.kv.machine import segment
 from tests.sim.memory_store import MemoryStore, StoredState

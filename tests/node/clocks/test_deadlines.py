@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import LeaseOp, Status
-from fastkv._core.redis.renew_logins import LOGIN, RENEW_LOGINS
+from fastkv._core.redis.internal_commands.renew_logins import LOGIN, RENEW_LOGINS
 from fastkv.node.clocks.cluster_time import TOLERATED_LAG_MS
 from tests.marks import expect_mark
 from tests.node.requests.leader import TTL_MS, Cluster

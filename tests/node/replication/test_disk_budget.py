@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from fastkv._core.redis.growth import DiskState
+from fastkv._core.redis.leader.growth import DiskState
 from fastkv.node.replication.disk_budget import MIB, DiskBudget
 from fastkv.storage.interfaces import DiskUsage
 

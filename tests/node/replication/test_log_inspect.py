@@ -5,8 +5,8 @@ from __future__ import annotations
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.replication.log_inspect import describe_entries, page_start_index
-from fastkv.raft_log_types import Segment
 from tests.node.conftest import Bench
 
 

@@ -10,13 +10,13 @@ from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.requests import CommandBatch
-from fastkv.capabilities import capabilities_of
+from fastkv.model.capabilities import capabilities_of
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks import cluster_time
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, BUSY, HEARTBEAT
-from fastkv.raft_log_types import Segment
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
 from tests.marks import expect_mark

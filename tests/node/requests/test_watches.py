@@ -9,9 +9,9 @@ import pytest
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import encode_command
+from fastkv.model.shard_map import Shard, ShardRecord
 from fastkv.node.requests import watches as module
 from fastkv.node.requests.watches import WatchFilter
-from fastkv.shard_map import Shard, ShardRecord
 from tests.kv.machine import segment
 from tests.marks import expect_mark
 from tests.node.conftest import Bench

@@ -15,7 +15,7 @@ import redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.cluster import Cluster, Node, eventually
 from tests.redis.clients.guide import CLUSTER, SENTINEL, Row
 from tests.redis.clients.writers import PATIENCE_S, Writer

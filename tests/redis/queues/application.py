@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Self
 
-from fastkv.chaos.polling import WaitTimeoutError, eventually
+from fastkv.chaos.local.polling import WaitTimeoutError, eventually
 from tests.redis.queues import packages
 from tests.redis.queues.libraries import Command, Library
 

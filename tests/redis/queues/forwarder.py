@@ -7,8 +7,8 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from fastkv.chaos.ports import free_ports
-from fastkv.chaos.proxy import CLIENT, Pipe
+from fastkv.chaos.injection.proxy import CLIENT, Pipe
+from fastkv.chaos.local.ports import free_ports
 from tests.framework.network import Network
 
 ERROR_REPLY = re.compile(rb"(?:\A|\r\n)-([A-Z]+ [^\r]*)")

@@ -10,13 +10,13 @@ import pytest
 
 from fastkv.codec.record import Record, encode_record
 from fastkv.errors import Moved, NoSpace, OutcomeUnknown, PreconditionFailed, TooManyKeys, Unavailable, WrongCluster
+from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardRecord, slot_of, slot_range
 from fastkv.service.cross_shard import coverage
 from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
 from fastkv.service.cross_shard.scan import PageMerge, remaining_range
 from fastkv.service.paged_deletion import Outcome
 from fastkv.service.results import Page, WriteResult
-from fastkv.shard_map import ALL_SLOTS, Shard, ShardRecord, slot_of, slot_range
 from fastkv.wire.client import encode_scan_page
 from fastkv.wire.requests import Delete, DeleteRange, Range
 from fastkv.wire.shards import ACTIVE, STANDBY, Description

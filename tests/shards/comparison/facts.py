@@ -15,9 +15,9 @@ from io import BytesIO
 from typing import Any, NamedTuple
 from urllib.request import urlopen
 
-from fastkv.chaos.polling import PATIENCE_S
-from fastkv.chaos.ports import HOST
-from fastkv.shard_map import slot_of
+from fastkv.chaos.local.polling import PATIENCE_S
+from fastkv.chaos.local.ports import HOST
+from fastkv.model.shard_map import slot_of
 from tests.api.redis.client import Client
 from tests.shards.comparison.pair import Member
 from tests.shards.deployment import HIGH, LOW, MIDDLE

@@ -10,8 +10,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv.chaos.ports import HOST, free_ports
-from fastkv.shard_map import slot_of
+from fastkv.chaos.local.ports import HOST, free_ports
+from fastkv.model.shard_map import slot_of
 from tests.api.redis.client import OK, Client
 from tests.api.redis.real_redis import REFERENCE
 from tests.framework.clients import wait_for_port

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from fastkv.chaos.polling import PATIENCE_S
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.polling import PATIENCE_S
+from fastkv.chaos.local.ports import HOST, free_ports
 from tests.api.redis.real_redis import both_installed
 from tests.framework.clients import wait_for_port
 from tests.shards.comparison import listed

@@ -12,8 +12,8 @@ from pathlib import Path
 from random import Random
 from threading import Event
 
-from fastkv.chaos.node import NO_RESPONSE
-from fastkv.chaos.polling import PATIENCE_S
+from fastkv.chaos.local.node import NO_RESPONSE
+from fastkv.chaos.local.polling import PATIENCE_S
 from tests.framework.clients import PASSWORD
 from tests.framework.cluster import eventually
 from tests.shards.http_clients import REDIRECT

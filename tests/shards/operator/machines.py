@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fastkv.chaos.ports import HOST, free_ports
+from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.cli.local_cluster.postgres import postgres_settings
 from fastkv.cli.local_cluster.processes import ProcessHandle, ProcessRecord, wait_any
 from fastkv.net.ca import CertificateAuthority

@@ -9,7 +9,7 @@ from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
 from typing import Any
 
-from fastkv.chaos.node import NO_RESPONSE
+from fastkv.chaos.local.node import NO_RESPONSE
 from tests.framework.clients import ADMIN, TIMEOUT_S, Login
 from tests.framework.cluster import Node
 from tests.shards.http_clients import REDIRECT

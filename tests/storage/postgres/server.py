@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import psycopg
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 
 USER = "postgres"
 """PostgreSQL refuses to run as root. Debian's package creates this user."""

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.polling import eventually
-from fastkv.raft_log_types import HardState
+from fastkv.chaos.local.polling import eventually
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, SMALL_BYTES, entries_of, opened, reference, run, write
 
@@ -25,7 +25,7 @@ needs_strace = pytest.mark.needs("strace")
 PREAMBLE = """
 import sys
 from pathlib import Path
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, opened, run, write
 """

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.codes import Kind
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.storage.wal.wal import Wal
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.storage.logs import CLUSTER, NODE, Model, configuration, copied_log, entries_of, reference, run

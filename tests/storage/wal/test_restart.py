@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.errors import DamagedLog
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import (
     CLUSTER,

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.polling import eventually
-from fastkv.raft_log_types import HardState
+from fastkv.chaos.local.polling import eventually
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal import segments as wal_segments
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import (

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.raft_log_types import HardState
+from fastkv.model.raft_log_types import HardState
 from fastkv.storage.wal.format import log_position
 from fastkv.storage.wal.recovery import WIPED_BYTES
 from tests.storage.logs import (

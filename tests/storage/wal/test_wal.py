@@ -11,7 +11,7 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv._core.log.entry import EntryBatch
 from fastkv.errors import DamagedLog, StorageError, WrongDirectory
-from fastkv.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.storage.wal import wal as wal_module
 from fastkv.storage.wal.format import encode_segment_header, log_identity, record_bytes
 from fastkv.storage.wal.wal import Wal

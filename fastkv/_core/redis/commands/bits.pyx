@@ -7,10 +7,10 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport REDIS_VALUE_BYTES, clamp_span, padded_copy, text_of, update
 from fastkv._core.redis.context cimport Context, WRITES
+from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT

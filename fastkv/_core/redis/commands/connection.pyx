@@ -5,10 +5,10 @@ from libc.stdint cimport int64_t
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport format_integer, wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
 from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NEVER_TOUCHES, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.helpers.arguments cimport format_integer, wrong_arity
 
 from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.context import DENIAL

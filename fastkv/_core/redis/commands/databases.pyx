@@ -14,13 +14,13 @@ from fastkv._core.limits cimport Limit, change_memory
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport record_lease, record_type
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_cursor, to_integer
 from fastkv._core.redis.changes cimport Change, Changes, DELETED
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport type_name
 from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ONLY
-from fastkv._core.redis.glob cimport matches
-from fastkv._core.redis.sampling cimport invalid_scan_option
+from fastkv._core.redis.helpers.arguments cimport to_cursor, to_integer
+from fastkv._core.redis.helpers.glob cimport matches
+from fastkv._core.redis.helpers.sampling cimport invalid_scan_option
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
@@ -31,8 +31,8 @@ from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.glob import literal_prefix
-from fastkv._core.redis.scan_cursors import cursor_for
+from fastkv._core.redis.helpers.glob import literal_prefix
+from fastkv._core.redis.helpers.scan_cursors import cursor_for
 from fastkv._core.state.store.store_lookup import TooLong
 
 cdef enum:

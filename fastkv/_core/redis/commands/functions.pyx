@@ -13,11 +13,11 @@ from fastkv._core.codes cimport LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, Status
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.scripting cimport Scripts, check_flags, run_with_flags, to_flags, to_key_count
 from fastkv._core.redis.context cimport Context, NO_SCRIPT, RUNS_SCRIPT, WRITES
-from fastkv._core.redis.glob cimport matches
+from fastkv._core.redis.helpers.arguments cimport wrong_arity
+from fastkv._core.redis.helpers.glob cimport matches
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 
 import hashlib
@@ -26,10 +26,10 @@ import re
 
 from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import Abort, ReplyError
+from fastkv._core.redis.helpers.payload import PayloadCursor
+from fastkv._core.redis.helpers.rdb_writer import RdbWriter
 from fastkv._core.redis.key_specs import CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS, INVALID_NAME
-from fastkv._core.redis.payload import PayloadCursor
-from fastkv._core.redis.rdb_writer import RdbWriter
 from fastkv.rdb import kinds
 
 SOURCE_PREFIX = b"\xff\xffl"

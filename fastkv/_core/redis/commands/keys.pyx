@@ -9,10 +9,10 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_integer
-from fastkv._core.redis.collection cimport Collection, copy_collection, open_collection
+from fastkv._core.redis.collections.collection cimport Collection, copy_collection, open_collection
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport ALWAYS_TOUCHES, Context, NEVER_TOUCHES, WRITES, WRITE_ONLY
+from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (

@@ -5,10 +5,10 @@ from libc.stdint cimport int64_t, uint16_t, uint8_t
 from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport text_of
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
 

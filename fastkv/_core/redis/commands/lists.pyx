@@ -6,15 +6,15 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport NO_WAIT, clamp_range, timeout_of, to_count, to_integer, wrong_arity
-from fastkv._core.redis.collection cimport Collection, open_collection, open_or_create
+from fastkv._core.redis.collections.collection cimport Collection, open_collection, open_or_create
+from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY
-from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
-from fastkv._core.redis.sampling cimport to_signed_count
+from fastkv._core.redis.helpers.arguments cimport NO_WAIT, clamp_range, timeout_of, to_count, to_integer, wrong_arity
+from fastkv._core.redis.helpers.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.helpers.sampling cimport to_signed_count
 from fastkv._core.redis.slices cimport are_equal, empty, is_option
-from fastkv._core.redis.tree cimport Tree
-from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.state.changes.key_events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )

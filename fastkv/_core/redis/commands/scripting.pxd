@@ -36,7 +36,7 @@ cdef class Scripts:
     cdef readonly Py_ssize_t nbytes
     cdef readonly Py_ssize_t evicted
     cdef public Py_ssize_t budget_bytes     # its share of the memory budget
-    cdef public object server_commands      # executes INFO and PUBSUB (`api/redis/script_calls.py`); or None
+    cdef public object server_commands      # executes INFO and PUBSUB (`api/redis/scripts/script_calls.py`); or None
     cdef readonly dict cross_slot_calls     # by script or function, while this is the only shard
     cdef Interpreter interpreter    # None until it is needed, and while a script is using it
 

@@ -7,9 +7,9 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, RUNS_SCRIPT, WRITES
+from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 from fastkv._core.redis.lua.script_slots cimport ScriptSlots
 from fastkv._core.redis.workspace cimport Pages

@@ -8,16 +8,16 @@ from fastkv._core.decimal cimport read_strict_decimal
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_count, to_cursor, to_integer
-from fastkv._core.redis.collection cimport (
+from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, create_collection, hashed, open_collection, open_or_create, read_hashed, with_hash,
 )
+from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, write_names
-from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
+from fastkv._core.redis.helpers.arguments cimport to_count, to_cursor, to_integer
+from fastkv._core.redis.helpers.hashed_items cimport PART, delete_names, write_name, write_names
+from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
-from fastkv._core.redis.tree cimport Tree
 from fastkv._core.state.changes.key_events cimport (
     EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
 )

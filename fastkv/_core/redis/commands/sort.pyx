@@ -9,16 +9,16 @@ from libc.stdlib cimport strtod
 from fastkv._core.codes cimport KeyType, MAX_KEY_BYTES
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport to_integer
-from fastkv._core.redis.collection cimport (
+from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, SCORE_BYTES, create_collection, hashed, open_collection,
 )
+from fastkv._core.redis.collections.hash_fields cimport live_value
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, save_result
 from fastkv._core.redis.context cimport Context, WRITES
-from fastkv._core.redis.hash_fields cimport live_value
+from fastkv._core.redis.helpers.arguments cimport to_integer
+from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
 from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_SORTSTORE
 

@@ -7,15 +7,17 @@ from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport clamp_range, to_integer
-from fastkv._core.redis.collection cimport Collection, SCORE_BYTES, create_collection, encode_score, open_collection
+from fastkv._core.redis.collections.collection cimport (
+    Collection, SCORE_BYTES, create_collection, encode_score, open_collection,
+)
+from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.helpers.arguments cimport clamp_range, to_integer
 from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.tree cimport Tree
 from fastkv._core.state.changes.key_events cimport (
     EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
 )

@@ -2,7 +2,7 @@
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.collection cimport Collection
+from fastkv._core.redis.collections.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 
 

@@ -7,20 +7,20 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport timeout_of, to_count, to_cursor, to_double, wrong_arity
-from fastkv._core.redis.collection cimport (
+from fastkv._core.redis.collections.collection cimport (
     Collection, SCORE_BYTES, decode_score, encode_score, open_collection, open_or_create,
 )
-from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, WRITES, WRITE_ONLY
-from fastkv._core.redis.member_index cimport (
+from fastkv._core.redis.collections.member_index cimport (
     add_member, has_index, put_member, read_index, read_score, remove_member, seek_member, unindex,
 )
-from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.collections.tree_node cimport Node
+from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, WRITES, WRITE_ONLY
+from fastkv._core.redis.helpers.arguments cimport timeout_of, to_count, to_cursor, to_double, wrong_arity
+from fastkv._core.redis.helpers.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.reply cimport format_double
-from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.slices cimport borrow, is_option, skip
-from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
 from fastkv._core.redis.command_spec import Spec

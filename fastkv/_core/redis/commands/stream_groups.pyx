@@ -4,7 +4,6 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport format_integer, to_integer, wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.stream_state cimport (
     Consumer, Group, ID_BYTES, MAX_ID, MIN_ID, NODE_ENTRIES, Pending, Span, Stream, UNKNOWN, after, limit_span,
@@ -12,6 +11,7 @@ from fastkv._core.redis.commands.stream_state cimport (
 )
 from fastkv._core.redis.commands.streams cimport ReadRequest, move_header, parse_read
 from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.helpers.arguments cimport format_integer, to_integer, wrong_arity
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.state.changes.key_events cimport (

@@ -9,12 +9,12 @@ from fastkv._core.decimal cimport write_decimal
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport format_long_double, to_integer, to_long_double, wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport (
     ABSOLUTE, IN_MS, lease_until, make_persistent, set_deadline, to_deadline_ms,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.helpers.arguments cimport format_long_double, to_integer, to_long_double, wrong_arity
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (

@@ -1,7 +1,7 @@
 """The quotas on live bytes (`usage.pyx`) of the cluster and of each database, and the databases' eviction policies.
 
 A quota limits the bytes that may not be evicted: once they reach it, writes that add data are refused. While all live
-bytes together exceed it, the leader evicts keys (`_core/redis/eviction.pyx`). See docs/adr/0071.
+bytes together exceed it, the leader evicts keys (`_core/redis/leader/eviction.pyx`). See docs/adr/0071.
 
 The settings are one record in the private key space, so they are in every snapshot and backup. It has
 `u8 database or CLUSTER | u8 Policy | u64 bytes or 0` for each scope that has a setting, in ascending order.

@@ -19,7 +19,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.shards.slots cimport MANY_SLOTS, NO_SLOT, SLOT_BYTES, hash_slot, join_slots
 
-from fastkv.shard_map import slot_of_range
+from fastkv.model.shard_map import slot_of_range
 
 
 cdef bint is_served(Keyspace keys, const Operation* operation, const Command* command, Result* result) except -1:

@@ -22,7 +22,7 @@ from fastkv._core.state.shards.slots cimport Slots
 
 import struct
 
-from fastkv.shard_map import ALL_SLOTS, ShardRecord
+from fastkv.model.shard_map import ALL_SLOTS, ShardRecord
 
 RECORD_KEY, POSITION_KEY = b"S", b"R"
 cdef object HEADER = struct.Struct("<QQQ")

@@ -1,6 +1,6 @@
 from typing import final
 
-from fastkv.shard_map import ShardRecord
+from fastkv.model.shard_map import ShardRecord
 
 ALL_SLOTS: int
 

@@ -11,7 +11,7 @@ from fastkv._core.internal_key cimport Key
 
 from binascii import crc_hqx
 
-from fastkv.shard_map import ALL_SLOTS
+from fastkv.model.shard_map import ALL_SLOTS
 
 cdef enum:
     ITEM_KEY_AT = 8 + RECORD_HEADER_BYTES       # see `TableView.scan`

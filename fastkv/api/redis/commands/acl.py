@@ -12,7 +12,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.command_spec import CATEGORIES, CONTAINER, Spec
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis.acl_rules import Selector, denied_commands, escape_name, right_of, selectors_of
+from fastkv.api.redis.acl.acl_rules import Selector, denied_commands, escape_name, right_of, selectors_of
 from fastkv.api.redis.command_table import Command, find, help_command, unsupported, with_engine_subcommands
 from fastkv.api.redis.commands import acl_changes
 from fastkv.api.redis.commands.arguments import parse_int64

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.acl_edit import Change, UserEdit, plan_removal, refusal
+from fastkv.api.redis.acl.acl_edit import Change, UserEdit, plan_removal, refusal
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.client_commands import kill_removed
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from fastkv._core.codes import Status
 from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.requests import Unexecuted
-from fastkv.api.redis.acl_rules import escape_name
+from fastkv.api.redis.acl.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64

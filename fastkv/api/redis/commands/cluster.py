@@ -12,20 +12,20 @@ from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.command_spec import CONTAINER, Spec
-from fastkv.api.redis.agreement import wait_for_agreement
 from fastkv.api.redis.command_table import Command, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
-from fastkv.api.redis.discovery import cluster_id
 from fastkv.api.redis.limits import ReplyBudget
-from fastkv.api.redis.other_shards import describe_others
 from fastkv.api.redis.replies import OK, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session, SessionHandler
-from fastkv.api.redis.shard import Shard, ShardNode, describe_shard, last_primary
-from fastkv.api.redis.slots import check_slot
+from fastkv.api.redis.topology.agreement import wait_for_agreement
+from fastkv.api.redis.topology.discovery import cluster_id
+from fastkv.api.redis.topology.other_shards import describe_others
+from fastkv.api.redis.topology.shard import Shard, ShardNode, describe_shard, last_primary
+from fastkv.api.redis.topology.slots import check_slot
+from fastkv.model.shard_map import SLOT_COUNT, format_slots, ranges_of, slot_of
 from fastkv.service.results import Page
 from fastkv.service.slices import pause
-from fastkv.shard_map import SLOT_COUNT, format_slots, ranges_of, slot_of
 from fastkv.wire.requests import Range
 
 PAGE_KEYS = 1000

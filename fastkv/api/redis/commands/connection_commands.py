@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv._core.redis.command_spec import Spec
-from fastkv.api.redis import proxied
+from fastkv.api.redis.acl.denial_log import Denial
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.cluster import other_primary
-from fastkv.api.redis.denial_log import Denial
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
-from fastkv.redaction import HIDDEN
+from fastkv.api.redis.topology import proxied
 from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED
 from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.support.redaction import HIDDEN
 from fastkv.wire.credentials import encode_plain
 
 NAME_CHARACTERS = bytes(range(0x21, 0x7F))

@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
-from fastkv._core.redis.client_state import ClientState
 from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.connection.client_state import ClientState
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.command_table import Command

@@ -35,7 +35,7 @@ from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.slots import wait_for_subscribers
+from fastkv.api.redis.topology.slots import wait_for_subscribers
 from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.slices import SMALL_STEPS, pause

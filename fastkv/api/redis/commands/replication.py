@@ -14,7 +14,7 @@ from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.commands.sentinel import listed_replicas
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.shard import describe_shard
+from fastkv.api.redis.topology.shard import describe_shard
 from fastkv.config import HostPort
 
 UNKNOWN_MASTER = HostPort("?", 0)

@@ -15,7 +15,7 @@ from fastkv._core.redis.commands.scripting import LOAD_SCRIPT
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import encode_array, is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
-from fastkv.api.redis.script_sharing import CHANNEL, FLUSH_CHANNEL, MAX_FETCHES
+from fastkv.api.redis.scripts.script_sharing import CHANNEL, FLUSH_CHANNEL, MAX_FETCHES
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
 from fastkv.service.command_request import CommandRequest

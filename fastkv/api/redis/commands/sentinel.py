@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 
 from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.discovery import cluster_id, redis_address
-from fastkv.api.redis.master import Health, Instance, Master, Topology
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, Reply, SimpleString
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.topology.discovery import cluster_id, redis_address
+from fastkv.api.redis.topology.master import Health, Instance, Master, Topology
 from fastkv.config import HostPort
 
 log = logging.getLogger(__name__)

@@ -16,7 +16,7 @@ from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
-from fastkv._core.redis.glob import literal_prefix
+from fastkv._core.redis.helpers.glob import literal_prefix
 from fastkv._core.state.changes.key_events import EVENT_NAMES
 from fastkv._core.state.shards.slots import Slots
 from fastkv.api.memory_costs import watch_bytes

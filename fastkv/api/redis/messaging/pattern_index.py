@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from fastkv._core.redis.glob import literal_prefix
+from fastkv._core.redis.helpers.glob import literal_prefix
 
 MAX_PREFIX_BYTES = 64
 """Only this much of a pattern is indexed, which bounds the lookups for a channel."""

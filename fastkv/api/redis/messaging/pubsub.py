@@ -19,9 +19,9 @@ from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.client_state import MessageRoute
 from fastkv._core.redis.command_spec import CONTAINER, Spec
-from fastkv._core.redis.glob import literal_prefix
+from fastkv._core.redis.connection.client_state import MessageRoute
+from fastkv._core.redis.helpers.glob import literal_prefix
 from fastkv._core.redis.key_specs import ALL_KEYS
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
@@ -33,9 +33,9 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.messaging.subscriber import subscription_bytes
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
-from fastkv.api.redis.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.slots import check_slot, wait_for_subscribers
+from fastkv.api.redis.topology.sentinel_events import EVENT_NAMES
+from fastkv.api.redis.topology.slots import check_slot, wait_for_subscribers
 from fastkv.service.slices import SMALL_STEPS, in_chunks, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 

@@ -16,8 +16,8 @@ from typing import Protocol
 from fastkv._core.clock import boot_time_ns
 from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.glob import match_within
-from fastkv._core.redis.redis_connection import RedisConnection, fan_out
+from fastkv._core.redis.connection.redis_connection import RedisConnection, fan_out
+from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.messaging.pattern_index import PatternIndex
 from fastkv.api.redis.replies import Push, encode

@@ -7,7 +7,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 
-from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES
 from fastkv.api.redis.messaging.pubsub_registry import PATTERN, PubSubRegistry

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.glob import match_within
+from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES, PatternIndex
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry

@@ -12,8 +12,8 @@ from enum import Enum
 from typing import Protocol
 
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.client_state import ClientState
-from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv._core.redis.connection.client_state import ClientState
+from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.requests import ClientFlag
 from fastkv._core.state.changes.changed_keys import find_prefix
 from fastkv.api.memory_costs import strings_bytes

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.api.redis.acl_rules import selectors_of
+from fastkv.api.redis.acl.acl_rules import selectors_of
 from fastkv.kv.auth import Role
 from tests.api.redis.client import Client
 from tests.api.redis.real_redis import RealRedis, installed

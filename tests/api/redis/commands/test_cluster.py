@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from fastkv._core.redis.growth import DiskState
+from fastkv._core.redis.leader.growth import DiskState
 from fastkv.api.redis.commands import cluster
-from fastkv.api.redis.master import REPORT_FIELD, Health, Master, MasterTracker, Report
-from fastkv.chaos.ports import free_ports
+from fastkv.api.redis.topology.master import REPORT_FIELD, Health, Master, MasterTracker, Report
+from fastkv.chaos.local.ports import free_ports
 from fastkv.config import HostPort
 from fastkv.raft import Member, Membership
 from tests.api.redis.client import Client

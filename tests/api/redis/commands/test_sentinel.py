@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from fastkv.api.redis.commands import sentinel
-from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.topology.failover import FailoverMonitor
 from tests.api.redis.client import Client
 
 

@@ -2,7 +2,7 @@
 
 import itertools
 
-from fastkv._core.redis.glob import match_within
+from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.messaging.pattern_index import PatternIndex
 
 PARTS = b"", b"a", b"b" * 63, b"*", b"?", b"\\a", b"[ab]"

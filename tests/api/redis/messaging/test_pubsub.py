@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.api.redis.replies import encode
-from fastkv.chaos.polling import eventually
+from fastkv.chaos.local.polling import eventually
 from tests.api.redis.client import OK, Client
 from tests.api.redis.real_redis import RealRedis, installed
 

@@ -13,7 +13,7 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
 from fastkv.api.redis.replies import CommandError
-from fastkv.capabilities import Capabilities, capabilities_of
+from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.service import peer_requests
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import UNRESTRICTED

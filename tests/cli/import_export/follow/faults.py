@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from fastkv.cli.import_export.follow.cutover import Cutover
-from fastkv.cli.import_export.follow.errors import Disconnected
+from fastkv.import_export.follow.cutover import Cutover
+from fastkv.import_export.follow.errors import Disconnected
 
 
 def before_the_pause(monkeypatch: pytest.MonkeyPatch, action: Callable[[], object]) -> None:

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from fastkv.cli.import_export.follow import cutover
-from fastkv.cli.import_export.follow.deadlines import HOLD_MS
+from fastkv.import_export.follow import cutover
+from fastkv.import_export.follow.deadlines import HOLD_MS
 from tests.api.redis.real_redis import NEWER_SERVERS, VALKEY_9, both_installed
 from tests.cli.import_export.follow.faults import before_the_pause, fail_in_the_pause
 from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, run, running_redis
@@ -91,18 +91,18 @@ def test_a_follower_resumes_after_a_failed_cutover_and_ends_with_a_successful_on
     node: Node, source: Source, call: Any
 ) -> None:
     source.call("SET", "session", "v", "EX", 9000)
-    with Import(node.endpoint, source.url, "--follow") as follower:
-        follower.catch_up(source, node)
+    with Import(node.endpoint, source.url, "--follow") as importer:
+        importer.catch_up(source, node)
         with pytest.MonkeyPatch.context() as monkeypatch:
             fail_in_the_pause(monkeypatch)
-            before_the_pause(monkeypatch, lambda: follower.wait_for_output("waiting for its result"))
+            before_the_pause(monkeypatch, lambda: importer.wait_for_output("waiting for its result"))
             assert run(node, source.url, "--cutover").exit_code == 1
-        follower.catch_up(source, node)
+        importer.catch_up(source, node)
         assert call("PEXPIRETIME", "session") > HOLD_MS
         assert run(node, source.url, "--cutover").exit_code == 0
         source.call("CONFIG", "SET", "port", 0)
         source.call("CLIENT", "KILL", "TYPE", "replica")
-        assert follower.wait()[0] == 0, follower.output
+        assert importer.wait()[0] == 0, importer.output
 
 
 @pytest.mark.long
@@ -123,14 +123,14 @@ def test_a_failed_cutover_ends_the_pause_and_can_be_repeated(node: Node, source:
         assert "the cutover failed: the link broke" in run(node, source.url, "--cutover").stderr
     assert call("PEXPIRETIME", "session") < HOLD_MS
     source.call("INCR", "counter")
-    with Import(node.endpoint, source.url, "--follow") as follower:
-        follower.catch_up(source, node)
+    with Import(node.endpoint, source.url, "--follow") as importer:
+        importer.catch_up(source, node)
         assert call("PEXPIRETIME", "session") > HOLD_MS
         assert run(node, source.url, "--cutover").exit_code == 0
         source.call("CLIENT", "UNPAUSE")
         expected = everything(source.url)
         source.call("INCR", "counter")
-        assert follower.wait()[0] == 0
+        assert importer.wait()[0] == 0
     assert (everything(node), source.info("sync_full")) == (expected, "1")
 
 
@@ -152,8 +152,8 @@ def test_a_key_that_expires_after_a_failed_cutover_causes_a_new_snapshot(node: N
 def test_detaching_needs_no_redis(node: Node, source: Source) -> None:
     source.call("SET", "session", "v", "EX", 9000)
     assert "nothing to detach" in run(node, source.url, "--detach").stderr
-    with Import(node.endpoint, source.url, "--follow") as follower:
-        follower.catch_up(source, node)
+    with Import(node.endpoint, source.url, "--follow") as importer:
+        importer.catch_up(source, node)
     expected = everything(source.url)
     source.call("CONFIG", "SET", "port", 0)
     assert "Connection refused" in run(node, source.url, "--cutover").stderr

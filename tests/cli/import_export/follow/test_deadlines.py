@@ -30,15 +30,15 @@ def deadlines(where):
 def test_following(node, call, program):
     with running_redis(program=program) as source:
         fill(source.call)
-        with Import(node.endpoint, source.url, "--follow", "--json") as follower:
-            follower.catch_up(source, node)
+        with Import(node.endpoint, source.url, "--follow", "--json") as importer:
+            importer.catch_up(source, node)
             for command in CHANGES.strip().replace("\n", ";").split(";"):
                 source.call(*command.split())
             source.call("RESTORE", "restored", 0, source.call("DUMP", "h"))
             for name in ("added", "deleted"):
                 source.call("FUNCTION", "LOAD", LIBRARY.replace("sessions", name).replace("touch", name))
             source.call("FUNCTION", "DELETE", "deleted")
-            follower.catch_up(source, node)
+            importer.catch_up(source, node)
             assert min(each[0] for each in deadlines(node).values()) > 2 * DEADLINE_MS, "they are held"
             assert finish(node.endpoint, source.url, "--cutover")[0] == 0
         assert everything(node) == everything(source.url)

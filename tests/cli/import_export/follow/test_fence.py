@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import redis
 
-from fastkv.chaos.ports import free_ports
+from fastkv.chaos.local.ports import free_ports
 from tests.api.redis.real_redis import NEWER_SERVERS, both_installed
 from tests.cli.import_export.follow.faults import before_the_pause, fail_in_the_pause
 from tests.cli.import_export.following import (
@@ -102,8 +102,8 @@ def test_the_replica_of_a_replica_is_paused(node: Node, source: Source) -> None:
 
 @pytest.mark.long
 def test_following_survives_a_failover_by_sentinel(node: Node, source: Source, call: Any) -> None:
-    with running_replica(source) as replica, Import(node.endpoint, source.url, "--follow") as follower:
-        follower.catch_up(source, node)
+    with running_replica(source) as replica, Import(node.endpoint, source.url, "--follow") as importer:
+        importer.catch_up(source, node)
         with running_sentinel(source) as sentinel:
             sentinel.call("SENTINEL", "SET", "main", "down-after-milliseconds", 3000)
 
@@ -117,7 +117,7 @@ def test_following_survives_a_failover_by_sentinel(node: Node, source: Source, c
             eventually(lambda: replica.info("role") == "master", what="the promotion", **patiently)
             replica.call("SET", "k", "v")
             assert run(node, source.url, "--cutover").exit_code == 1, "it is no longer the primary"
-            assert f"its primary, 127.0.0.1:{replica.port}" in follower.wait()[1]
+            assert f"its primary, 127.0.0.1:{replica.port}" in importer.wait()[1]
             eventually(lambda: source.info("master_link_status") == "up", what="the demotion", **patiently)
             result = run(node, replica.url, "--cutover")
             assert (result.exit_code, call("GET", "k"), is_paused(source)) == (0, b"v", True), result.output

@@ -6,8 +6,8 @@ import socket
 from contextlib import closing, nullcontext
 from unittest import mock
 
-from fastkv.chaos.polling import PATIENCE_S
-from fastkv.cli.import_export.follow import link
+from fastkv.chaos.local.polling import PATIENCE_S
+from fastkv.import_export.follow import link
 
 
 def test_a_keep_alive_after_the_snapshot_is_not_part_of_the_stream():

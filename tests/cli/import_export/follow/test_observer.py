@@ -1,4 +1,4 @@
-"""Redis does not rely on the follower as it does on a replica."""
+"""Redis does not rely on the importer as it does on a replica."""
 
 from __future__ import annotations
 
@@ -17,39 +17,39 @@ pytestmark = [pytest.mark.e2e, both_installed, pytest.mark.xdist_group("cli-foll
 
 @pytest.mark.parametrize("program", ["redis-server", *NEWER_SERVERS])
 def test_failover_and_wait_ignore_the_follower(node: Node, program: str) -> None:
-    with running_redis(program=program) as source, Import(node.endpoint, source.url, "--follow") as follower:
-        follower.catch_up(source, node)
+    with running_redis(program=program) as source, Import(node.endpoint, source.url, "--follow") as importer:
+        importer.catch_up(source, node)
         source.call("SET", "k", "v")
-        follower.catch_up(source, node)
+        importer.catch_up(source, node)
         assert source.call("WAIT", 1, 300) == 0
         source.call("FAILOVER")
-        follower.wait_for_output("aborted FAILOVER")
+        importer.wait_for_output("aborted FAILOVER")
         source.call("SET", "k", "still writable")
         with running_replica(source, program=program) as replica:
-            follower.catch_up(source, node)
+            importer.catch_up(source, node)
             source.call("FAILOVER")
             eventually(lambda: replica.info("role") == "master", within_s=PATIENCE_S, what="the failover")
 
 
 @pytest.mark.long
 def test_the_follower_does_not_satisfy_min_replicas(node: Node, source: Source) -> None:
-    with Import(node.endpoint, source.url, "--follow") as follower:
+    with Import(node.endpoint, source.url, "--follow") as importer:
         with running_replica(source):
             source.call("CONFIG", "SET", "min-replicas-to-write", 1)
-            follower.wait_for_output("loaded 0 keys")
-        follower.wait_until(lambda: source.info("connected_slaves") == "0", "the end of the link")
+            importer.wait_for_output("loaded 0 keys")
+        importer.wait_until(lambda: source.info("connected_slaves") == "0", "the end of the link")
         with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
             source.call("SET", "k", "v")
         with running_replica(source):
-            follower.catch_up(source, node)
-        assert ("min-replicas-to-write" in follower.output, "new snapshot" in follower.output) == (True, False)
+            importer.catch_up(source, node)
+        assert ("min-replicas-to-write" in importer.output, "new snapshot" in importer.output) == (True, False)
 
 
 @pytest.mark.long
 def test_a_shutdown_waits_only_until_the_changes_are_applied(node: Node, source: Source) -> None:
     source.call("CONFIG", "SET", "shutdown-timeout", 10 * PATIENCE_S)
-    with Import(node.endpoint, source.url, "--follow") as follower:
-        follower.catch_up(source, node)
+    with Import(node.endpoint, source.url, "--follow") as importer:
+        importer.catch_up(source, node)
         source.call("SET", "k", "v")
         os.kill(int(source.info("process_id")), signal.SIGTERM)
-        follower.wait_for_output("reconnecting")
+        importer.wait_for_output("reconnecting")

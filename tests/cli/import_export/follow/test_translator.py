@@ -10,10 +10,10 @@ import pytest
 
 from fastkv.api.redis.commands.command_flags import flags_of
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.cli.import_export.database_choice import DatabaseChoice
-from fastkv.cli.import_export.follow.deadlines import HOLD_MS
-from fastkv.cli.import_export.follow.errors import Unsupported
-from fastkv.cli.import_export.follow.translator import (
+from fastkv.import_export.database_choice import DatabaseChoice
+from fastkv.import_export.follow.deadlines import HOLD_MS
+from fastkv.import_export.follow.errors import Unsupported
+from fastkv.import_export.follow.translator import (
     IGNORED,
     NEVER_REPLICATED,
     REWRITES,

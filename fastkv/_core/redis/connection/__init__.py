@@ -1,0 +1,1 @@
+"""A client's connection, from its bytes to the batches of requests."""

@@ -1,0 +1,12 @@
+from typing import Any
+
+from fastkv._core.frontend.base_connection import BaseConnection
+from fastkv._core.redis.connection.client_state import ClientState
+from fastkv._core.redis.connection.multi_queue import MultiQueue
+
+class Dispatcher(BaseConnection):
+    session: Any
+    state: ClientState
+    queue: MultiQueue
+    blocked: Any
+    def resubmit(self, arguments: list[bytes], is_muted: bool) -> None: ...

@@ -1,8 +1,0 @@
-from typing import final
-
-from fastkv._core.redis.context import Context
-from fastkv._core.redis.garbage import GarbageCollector
-
-@final
-class FieldExpiry:
-    def __init__(self, context: Context, collector: GarbageCollector) -> None: ...

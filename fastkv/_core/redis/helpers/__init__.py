@@ -1,0 +1,1 @@
+"""Parsers and algorithms that the handlers of several commands share."""

@@ -1,0 +1,19 @@
+# What the commands of hashes and sets share. A *name* is a field or a member; its key in the tree is `hashed(name)`.
+
+from libc.stdint cimport uint8_t
+
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.context cimport Context
+
+
+cdef enum:
+    PART = 16                       # items that are read at a time; a name and its value can each be very long
+
+
+# Write the name in a tree's key as a bulk string.
+cdef int write_name(Context c, bytes key) except -1
+# Write all names, without a header.
+cdef int write_names(Context c, Tree tree) except -1
+# Execute HDEL or SREM.
+cdef int delete_names(Context c, Arguments arguments, uint8_t key_type, int event) except -1

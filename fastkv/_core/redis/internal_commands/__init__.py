@@ -1,0 +1,1 @@
+"""Commands that only nodes send. They are not in the command table."""

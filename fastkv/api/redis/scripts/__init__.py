@@ -1,0 +1,1 @@
+"""What scripts need from a node and from its peers."""

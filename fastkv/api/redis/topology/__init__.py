@@ -1,0 +1,1 @@
+"""Which node a client should use: Sentinel, Redis Cluster and proxies."""

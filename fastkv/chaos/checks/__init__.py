@@ -1,0 +1,1 @@
+"""Checks of a history and of the replicas."""

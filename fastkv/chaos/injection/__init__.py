@@ -1,0 +1,1 @@
+"""The faults, and the networks that can suffer them."""

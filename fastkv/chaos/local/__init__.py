@@ -1,0 +1,1 @@
+"""Launches nodes on this machine, also for tests and benchmarks."""

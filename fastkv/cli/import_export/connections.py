@@ -1,0 +1,11 @@
+"""Connects to the nodes' Redis API with the command's TLS options and credentials."""
+
+from __future__ import annotations
+
+from fastkv.cli.client_factory import client_tls, credentials
+from fastkv.import_export.redis.resp_client import RespClient
+
+
+def resp_client(endpoints: str, timeout_s: float, *, cluster: str = "") -> RespClient:
+    """Return a client, which connects on demand."""
+    return RespClient(endpoints, timeout_s, cluster=cluster, tls=client_tls(), credentials=credentials())

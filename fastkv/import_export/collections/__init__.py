@@ -1,0 +1,1 @@
+"""Reads and writes the elements of lists, hashes, sets, sorted sets and streams."""

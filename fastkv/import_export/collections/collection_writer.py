@@ -1,0 +1,156 @@
+"""Replaces a key with a collection, so that other clients see either the old value or all of the new one.
+
+A small collection is written in one transaction. Any other is built under a temporary key that expires, and then
+renamed. An interrupted attempt is never continued, because its last request may or may not have been executed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from itertools import chain
+
+from xxhash import xxh3_128_intdigest
+
+from fastkv.codec import MAX_KEY_BYTES, OLD_KEY_BYTES
+from fastkv.errors import PreconditionFailed
+from fastkv.import_export.collections.collection_commands import add_commands, stream_commands
+from fastkv.import_export.collections.collection_reader import CollectionReader
+from fastkv.import_export.collections.elements import CHUNK_ROWS, Elements, Row
+from fastkv.import_export.records import Entry
+from fastkv.import_export.redis.resp_client import Connection, Interrupted, RespClient
+from fastkv.model.shard_map import slot_of
+from fastkv.wire.resp import Command, ReplyError
+
+TEMPORARY_TTL_MS = 600_000
+"""Renewed by every request, so only the temporary key of a killed import expires."""
+MAX_COMMIT_ATTEMPTS = 100
+MAX_REJECTIONS = 20
+TOO_OLD = "collections require cluster protocol version 8: upgrade all nodes, and import again"
+
+
+class CollectionWriter:
+    """Compares and writes collections. Its methods raise ReplyError if the cluster refuses one."""
+
+    def __init__(self, client: RespClient) -> None:
+        self._client = client
+        self._too_old = False
+
+    async def is_stored(self, entry: Entry) -> bool:
+        """Return whether the key has the same elements as the entry."""
+
+        def compare(connection: Connection) -> bool:
+            stored = CollectionReader(connection.call, entry.key).read(entry.type)
+            return stored is not None and _digest(entry.type, stored) == _digest(entry.type, entry.elements or ())
+
+        client = self._client
+        return await asyncio.wrap_future(client.threads.submit(client.run, entry.db, compare, slot=slot_of(entry.key)))
+
+    async def put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
+        """Write a collection, whose TTL `left_s` returns. Raises PreconditionFailed if the key has a lease."""
+        await asyncio.wrap_future(self._client.threads.submit(self._put, entry, left_s))
+
+    def _put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
+        if self._too_old:
+            raise ReplyError(TOO_OLD)
+        abandoned: list[bytes] = []
+        try:
+            self._client.run(
+                entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True, slot=slot_of(entry.key)
+            )
+        except ReplyError as error:
+            if "field of a hash" in str(error) or "HPEXPIREAT" in str(error):
+                raise
+            if "until all nodes of the cluster are upgraded" not in str(error) and "unknown command" not in str(error):
+                raise
+            self._too_old = True
+            raise ReplyError(TOO_OLD) from None
+
+    def _write(
+        self, connection: Connection, entry: Entry, left_s: Callable[[], float | None], abandoned: list[bytes]
+    ) -> None:
+        """Make one attempt. `abandoned` collects the temporary keys of all attempts."""
+        key, elements = entry.key, entry.elements
+        assert elements is not None
+        if entry.type != "stream" and elements.chunk_count == 1:    # a stream's commands can fail one by one
+            add = add_commands(entry.type, key, list(elements))
+            self._commit(connection, entry, lambda: [("DEL", key), *add, _expire(key, left_s())])
+            return
+        temporary = self._temporary_key(key)
+        if abandoned:
+            connection.call("DEL", *abandoned)
+        abandoned.append(temporary)
+        try:
+            self._build(connection, temporary, entry.type, elements)
+            last: list[Command] = [("HDEL", key, temporary)] if entry.type == "hash" else []
+            finish = [("RENAME", temporary, key), *last]
+            self._commit(connection, entry, lambda: [_expire(temporary, left_s()), *finish])
+        except (ReplyError, PreconditionFailed):
+            with suppress(ReplyError, Interrupted):     # it expires anyway
+                connection.call("DEL", temporary)
+            raise
+
+    def _temporary_key(self, key: bytes) -> bytes:
+        """Return an unused key that the permissions for a prefix cover. On a shard, it has the same hash slot."""
+        slot = slot_of(key) if self._client.shards else None
+        limit_bytes = OLD_KEY_BYTES if len(key) <= OLD_KEY_BYTES else MAX_KEY_BYTES      # the cluster may be older
+        while True:
+            suffix = b".importing-" + secrets.token_hex(8).encode()
+            temporary = key[: limit_bytes - len(suffix)] + suffix
+            if slot is None or slot_of(temporary) == slot:
+                return temporary
+
+    def _build(self, connection: Connection, key: bytes, kind: str, elements: Elements) -> None:
+        requests: Iterable[Sequence[Command]] = (add_commands(kind, key, rows) for rows in elements.chunks())
+        if kind == "hash":      # a field with the temporary name keeps the key alive, even if all others expire
+            requests = chain([[("HSET", key, key, b"")]], requests)
+        if kind == "stream":
+            requests = (list(chunk) for chunk in Elements(stream_commands(key, elements)).chunks())
+        size, exists, rejections = CHUNK_ROWS, False, 0
+        for commands in requests:
+            while commands:
+                self._client.check_open()
+                part = commands[:size]
+                replies = connection.transaction([("EXISTS", key), *part, ("PEXPIRE", key, TEMPORARY_TTL_MS)])
+                if replies is None:     # a rate limit; after the wait, only a transaction that is too long meets it
+                    rejections += 1
+                    size = max(1, size // 2) if rejections > 1 else size
+                    if rejections == MAX_REJECTIONS:
+                        raise Interrupted("the rate limit is too low")
+                    continue
+                if exists and not replies[0]:
+                    raise Interrupted("the temporary key expired or was deleted")
+                commands, exists, rejections = commands[len(part) :], True, 0
+
+    def _commit(self, connection: Connection, entry: Entry, commands: Callable[[], list[Command]]) -> None:
+        for _ in range(MAX_COMMIT_ATTEMPTS):
+            connection.call("WATCH", entry.key)
+            if self._client.lookup(entry.db, entry.key).lease:
+                connection.call("UNWATCH")
+                raise PreconditionFailed("the key was attached to a lease during the import")
+            if connection.transaction(commands()) is not None:
+                return
+        raise ReplyError(f"another client changed the key during each of {MAX_COMMIT_ATTEMPTS} attempts")
+
+
+def _expire(key: bytes, left_s: float | None) -> Command:
+    return ("PERSIST", key) if left_s is None else ("PEXPIRE", key, max(1, round(left_s * 1000)))
+
+
+def _digest(kind: str, rows: Iterable[Row]) -> int:
+    """Return a hash of the elements. Their order counts only in a list, and delivery times do not count."""
+    total = 0
+    for position, row in enumerate(rows):
+        cells: object = row
+        if kind == "list":
+            cells = position, row
+        elif kind == "zset":
+            cells = row[0], float(row[1]) + 0.0
+        elif kind == "stream" and row[0] == b"pending":
+            cells = row[:4], row[5]
+        elif kind == "stream" and row[0] == b"state":
+            cells = row[:3]         # Redis 6 has no highest deleted ID, but deleting a placeholder sets one
+        total += xxh3_128_intdigest(repr(cells).encode())
+    return total

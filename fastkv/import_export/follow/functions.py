@@ -1,0 +1,54 @@
+"""Copies function libraries. They belong to no database, so the state lists those that came from Redis."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from io import BytesIO
+
+from fastkv.import_export.follow.target import Target
+from fastkv.rdb.cursor import FOOTER_BYTES, Cursor
+
+NAME = re.compile(rb"""\bname=["']?(\w+)""", re.IGNORECASE)
+
+
+def apply_function(target: Target, arguments: Sequence[bytes]) -> None:
+    """Execute FUNCTION with these arguments, in a way that is safe to repeat."""
+    action = arguments[0].upper()
+    if action == b"FLUSH" or (action == b"RESTORE" and arguments[-1].upper() == b"FLUSH"):
+        delete_libraries(target, target.state.libraries)
+    if action == b"LOAD":
+        load_library(target, arguments[-1])
+    elif action == b"RESTORE":
+        _record(target, list(_sources(arguments[1])))
+        target.change_functions([action, arguments[1], b"REPLACE"])
+    elif action == b"DELETE":
+        delete_libraries(target, [arguments[1].decode()])
+
+
+def load_library(target: Target, source: bytes) -> None:
+    """Load a library, replacing one with the same name."""
+    _record(target, [source])
+    target.change_functions([b"LOAD", b"REPLACE", source])
+
+
+def delete_libraries(target: Target, names: Sequence[str]) -> None:
+    """Delete libraries, if they exist."""
+    target.apply([])        # fails if another importer has taken over
+    for name in names:
+        target.change_functions([b"DELETE", name.encode()])
+    target.apply([], target.state._replace(libraries=sorted({*target.state.libraries} - {*names})))
+
+
+def _record(target: Target, sources: Sequence[bytes]) -> None:
+    """List libraries before they are loaded, so that an interruption leaves none unlisted."""
+    names = {match[1].decode() for match in map(NAME.search, sources) if match}
+    target.apply([], target.state._replace(libraries=sorted({*target.state.libraries, *names})))
+
+
+def _sources(payload: bytes) -> Iterator[bytes]:
+    """Yield the libraries in the result of FUNCTION DUMP."""
+    cursor = Cursor(BytesIO(payload))
+    while cursor.left_bytes > FOOTER_BYTES:
+        cursor.number(1)        # the type of the record
+        yield cursor.string()

@@ -1,0 +1,1 @@
+"""The files that an import reads and an export writes."""
