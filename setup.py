@@ -331,7 +331,7 @@ class BuildExtensions(build_ext):
         core = [module for module in self.extensions if module.name.startswith("fastkv._core.")]
         python = [module for module in self.extensions if module not in core]
         library = Path(self.get_ext_fullpath(python[0].name)) if python else None
-        if library and self._is_current(library):
+        if library and self._is_current():
             self.extensions, library = core, None
         elif python:
             translate_with_mypyc(python)
@@ -368,10 +368,11 @@ class BuildExtensions(build_ext):
         super().build_extension(module)
         print(f"[{next(self._finished)}/{len(self.extensions)}] Compiled {module.name}\n", end="", flush=True)
 
-    def _is_current(self, library: Path) -> bool:
-        """Return whether mypyc can be skipped. Its output depends on the types of every module, not only its own."""
-        inputs = [Path("setup.py"), *Path("fastkv").rglob("*.py"), *Path("fastkv").rglob("*.pyi")]
-        return bool(self.inplace) and not (self.force or self.editable_mode) and is_newer_than(library, inputs)
+    def _is_current(self) -> bool:
+        """Return whether mypyc can be skipped."""
+        if not self.inplace or self.force or self.editable_mode:
+            return False
+        return not runpy.run_path("fastkv/compiled.py")["needs_build"]()
 
 
 if __name__ == "__main__":      # the processes that translate may import this file
