@@ -86,10 +86,13 @@ class ScanForwarder:
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             replies.put_nowait(PeerReply(status, payload or status_message(status)))
 
-        async with self._slots[peer]:
-            self._scan(request.body, deliver, request.db)
-            reply = await replies.get()
-            await self._peers.wait_for_room(peer, len(reply.body))
+        try:
+            async with asyncio.timeout(TIMEOUT_S), self._slots[peer]:       # by then, the peer has given up
+                self._scan(request.body, deliver, request.db)
+                reply = await replies.get()
+                await self._peers.wait_for_room(peer, len(reply.body))
+        except TimeoutError:
+            return PeerReply(Status.CURSOR_EXPIRED, b"timed out passing a page to another node; restart the scan")
         return reply
 
     async def close(self) -> None:

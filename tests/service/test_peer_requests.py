@@ -133,3 +133,15 @@ async def serve_on_a_congested_link():
     assert len(read) == MAX_PAGES_PER_PEER
     states["peer"] = LinkState(0, 0)
     assert {reply.body for reply in await asyncio.gather(*replies)} == {VALUE}
+
+
+def test_pages_are_dropped_when_their_peer_has_given_up(monkeypatch):
+    monkeypatch.setattr("fastkv.service.scan_forwarding.TIMEOUT_S", 0.05)
+
+    async def serve_all():
+        states = {"peer": LinkState(0, peer_requests.BACKLOG_BYTES + 1)}
+        peers = PeerRequests(SimpleNamespace(states=lambda: states), lambda: None)
+        ScanForwarder(peers, lambda body, deliver, db: deliver(Status.OK, 0, 0, body))
+        return await asyncio.gather(*(peers.handlers[ReadPage]("peer", ReadPage(0, VALUE)) for _ in range(20)))
+
+    assert {reply.status for reply in asyncio.run(serve_all())} == {Status.CURSOR_EXPIRED}

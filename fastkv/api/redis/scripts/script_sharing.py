@@ -69,7 +69,11 @@ class ScriptSharing:
         return True
 
     async def _serve(self, peer: str, request: FetchScript) -> PeerReply:
-        await self._peers.wait_for_room(peer, len(self._source_to_share(request.name) or b""))
+        try:
+            async with asyncio.timeout(FETCH_TIMEOUT_S):        # by then, the peer has given up
+                await self._peers.wait_for_room(peer, len(self._source_to_share(request.name) or b""))
+        except TimeoutError:
+            return PeerReply(Status.KEY_NOT_FOUND)
         source = self._source_to_share(request.name)        # it may have been flushed meanwhile
         return PeerReply(Status.KEY_NOT_FOUND) if source is None else PeerReply(Status.OK, source)
 
