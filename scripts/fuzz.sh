@@ -22,6 +22,7 @@ cd "$ROOT"
 # Build in a copy, because the debug modules have the same names as the release modules.
 copy="$ROOT/build/fuzz"
 mkdir -p "$copy"
+rm -rf "${copy:?}"/{fastkv,tests} # a module may have moved since the last run
 tar -c --exclude='*.so' fastkv tests setup.py pyproject.toml README.md LICENSE | tar -x -C "$copy"
 cd "$copy"
 FASTKV_DEBUG=1 CC=clang CFLAGS="-w -fsanitize=address,fuzzer-no-link" python setup.py --quiet build_ext --inplace

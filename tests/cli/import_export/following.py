@@ -159,7 +159,7 @@ def finish(endpoints: str, *arguments: str, **environment: str) -> tuple[int, st
 
 
 def everything(where: Node | str, **options: Any) -> dict[tuple[int, bytes], Any]:
-    """Return the keys of the first databases with their exact deadlines, without the follower's state."""
+    """Return the keys of the first databases with their exact deadlines, without the importer's state."""
     found = {}
     for db in DATABASES:
         with raw_redis(where, db=db, **options) as call:
