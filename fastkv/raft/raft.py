@@ -147,7 +147,7 @@ class Raft:
             self.elapsed = min(self.elapsed, self.parameters.election_ticks - 1)
         elif self.elapsed >= self.election_timeout:
             self.campaign()
-            if self.leader and self.leader_state is None:
+            if self.leader and self.role != LEADER:
                 self._forget_leader()
 
     def _forget_leader(self) -> None:
