@@ -78,7 +78,8 @@ def every_error(kind: type[FastKVError] = FastKVError) -> set[type[FastKVError]]
 
 def test_every_error_has_a_hint_or_explains_itself() -> None:
     assert {BadImportError, BadRecordError, CannotStartError, ClientClosed} <= every_error()
-    codes = {kind.code for kind in every_error() if kind.__module__.startswith(("fastkv.errors", "fastkv.cl"))}
+    packages = "fastkv.errors", "fastkv.cl", "fastkv.import_export"
+    codes = {kind.code for kind in every_error() if kind.__module__.startswith(packages)}
     assert codes | {"KEY_NOT_FOUND", "WRONG_USAGE", "FAILED"} == HINTS.keys()
     assert all(kind.code in codes for kind in vars(errors).values() if isinstance(kind, type) and hasattr(kind, "code"))
 

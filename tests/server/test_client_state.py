@@ -195,7 +195,7 @@ FIELDS = {
     HttpProtocol: "_output _parser _queue _receiver _reservation _reserved _transport caller network probes_only "
     "server since",
     WatchStream: "_context _detached _history _loop _progress_revision _progress_timer _registry _requests _service "
-    "_shared _watches call encode limit_bytes memory_bytes",
+    "_shared _wanting_progress _watches call encode limit_bytes memory_bytes",
 }
 """The fields, besides counters and flags, that are known to be counted, or bounded for the whole node."""
 

@@ -19,7 +19,6 @@ from fastkv.import_export.follow.fence import Fence
 from fastkv.import_export.follow.handover import follow_until_finished, returning_on_failure
 from fastkv.import_export.follow.importer import Importer
 from fastkv.import_export.follow.primary import Primary
-from fastkv.import_export.follow.progress import Progress
 from fastkv.import_export.follow.target import Target
 from fastkv.import_export.redis.redis_source import RedisSource
 
@@ -110,7 +109,7 @@ def _begin(primary: Primary, target: Target) -> None:
     target.waits_for_cluster = True
 
 
-def _follow(primary: Primary, target: Target, importer: Importer, progress: Progress) -> _Result:
+def _follow(primary: Primary, target: Target, importer: Importer, progress: PrintedProgress) -> _Result:
     _check_both_ends(primary, target)
     if not _take_over(target):
         raise FollowError(
@@ -126,7 +125,7 @@ def _follow(primary: Primary, target: Target, importer: Importer, progress: Prog
     return _Result("following has ended: --cutover or --detach is complete")
 
 
-def _cut_over(primary: Primary, fence: Fence, target: Target, importer: Importer, progress: Progress) -> _Result:
+def _cut_over(primary: Primary, fence: Fence, target: Target, importer: Importer, progress: PrintedProgress) -> _Result:
     _check_both_ends(primary, target, fence)
     cutover = ending.Cutover(primary, fence, target, importer, progress)
     if not _take_over(target):
@@ -140,7 +139,7 @@ def _cut_over(primary: Primary, fence: Fence, target: Target, importer: Importer
     return _Result(message, paused_s)
 
 
-def _detach(target: Target, progress: Progress) -> _Result:
+def _detach(target: Target, progress: PrintedProgress) -> _Result:
     if not target.load_state():
         raise FollowError(f"nothing to detach: the key {target.state_key_name} was not found")
     ending.require_complete(target)     # before it interrupts an importer that is loading
