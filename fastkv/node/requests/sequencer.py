@@ -46,7 +46,15 @@ class Sequencer:
         self._state = LogState.SHARED
         self.is_shared = True
         self.on_release: Callable[[], None] = lambda: None
-        self._now = self._entered_at = self._progress_at = self._applied_index = 0
+        self._now = 0
+        self._entered_at = 0
+        """When `_state` last changed."""
+        self._progress_at = 0
+        """The last `tick` at which no entry was known to be stuck."""
+        self._applied_index = 0
+        """As of `_progress_at`."""
+        self._was_drained = True
+        """As of the last `tick`."""
 
     def admits(self, batch: EntryBatch) -> bool:
         """Return whether a batch of other writes may be proposed. Keep-alives change no key of a pinned state."""
@@ -108,8 +116,11 @@ class Sequencer:
     def tick(self, now: int) -> None:
         """Let the held writes into a stalled log. They would otherwise fail as overloaded."""
         self._now = now
-        if self.is_drained or self._machine.applied_index > self._applied_index:
-            self._applied_index, self._progress_at = self._machine.applied_index, now
+        # After a drained log, the entries in flight may be new, however long ago the previous call was.
+        if self._was_drained or self.is_drained or self._machine.applied_index > self._applied_index:
+            self._applied_index = self._machine.applied_index
+            self._progress_at = now
+        self._was_drained = self.is_drained
         if self._state is LogState.DRAINING and now - self._entered_at > self._parameters.leader_wait_ticks // 2:
             mark("held writes released into a stalled log")
             self.share()

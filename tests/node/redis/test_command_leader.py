@@ -62,7 +62,7 @@ def test_a_stall_of_the_followers_only_delays_held_writes() -> None:
 
 def test_a_long_stall_refuses_commands_before_their_outcome_is_unknown() -> None:
     lab, _ = stall_followers(13)
-    lab.pass_time(1)        # until then, commands follow the entry into the log
+    lab.pass_time(2)        # until then, commands follow the entry into the log
     requests = [submit(lab, machine, "INCR n") for machine in lab.all]
     lab.wait(lambda: all(request.status is not None for request in requests), "the replies")
     assert [request.status for request in requests] == [Status.OVERLOADED] * 3
