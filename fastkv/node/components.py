@@ -61,12 +61,12 @@ class Components:
         self.log = log
         self.ticks = Ticks()
         self.host = host
-        self._create_front_end()
-        self._create_cluster_view()
-        self._create_request_paths()
-        self._create_replication(store)
-        self._create_redis_paths()
-        self._create_supervisors()
+        self._create_front_end(parameters)
+        self._create_cluster_view(parameters, raft, machine, host)
+        self._create_request_paths(parameters, raft, machine, host)
+        self._create_replication(parameters, raft, machine, store, host)
+        self._create_redis_paths(parameters, raft, machine, host)
+        self._create_supervisors(parameters, raft, machine, host)
         self._follow_version()
         if raft.restoring:
             self.hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
@@ -74,8 +74,7 @@ class Components:
 
     # -- creation ------------------------------------------------------------------------------------------------------
 
-    def _create_front_end(self) -> None:
-        parameters = self.parameters
+    def _create_front_end(self, parameters: NodeParameters) -> None:
         self.outbox = Outbox()
         self.ingress = Ingress(
             self.machine.table, self.host.run_soon,
@@ -91,8 +90,7 @@ class Components:
             progress_ticks=parameters.watch_progress_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
         )  # fmt: skip
 
-    def _create_cluster_view(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
+    def _create_cluster_view(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         self.hash_checker = HashChecker(parameters.node_id, timeout_ticks=parameters.status_expiry_ticks)
         self.gossip = Gossip(
             parameters, raft, host.transport, self.hash_checker, machine.table.hash_points, host.report
@@ -109,8 +107,7 @@ class Components:
         self.staleness = StalenessTracker(raft, self.ingress, self.time, host.clock, parameters.tick_ms)
         self.long_work = LongWork(raft, machine, self.ingress, self.gossip, self.time, host.clock)
 
-    def _create_request_paths(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
+    def _create_request_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         self.reads = ReadPath(parameters, raft, machine, self.ingress, host.clock, self.time)
         self.guard = AuthGuard(raft, machine)
         self.batcher = WriteBatcher(raft, self.ingress, self.guard)
@@ -123,8 +120,9 @@ class Components:
         )
         self.ingress.newest_version = self.versions.newest
 
-    def _create_replication(self, store: Store) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
+    def _create_replication(
+        self, parameters: NodeParameters, raft: Raft, machine: StateMachine, store: Store, host: Host
+    ) -> None:
         self.sender = RaftSender(raft, host.transport, self.staleness)
         self.persistence = Persistence(raft, self.log, self.sender)
         self.installer = SnapshotInstaller(
@@ -142,8 +140,7 @@ class Components:
         self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
         self.catch_up = CatchUpTracker(parameters, raft)
 
-    def _create_redis_paths(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
+    def _create_redis_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         engine = Engine(
             machine.table, value_limit_bytes=parameters.value_limit_bytes,
             client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
@@ -166,8 +163,7 @@ class Components:
         self.recent_reads = RecentReads(raft, machine, host.transport, parameters)
         engine.set_revision_clock(self.recent_reads.seconds_since)
 
-    def _create_supervisors(self) -> None:
-        parameters, raft, machine, host = self.parameters, self.raft, self.machine, self.host
+    def _create_supervisors(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         self.eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
         self.disk_budget = DiskBudget(
             host.disk, machine, self.log, reserve_bytes=parameters.reserve_bytes, interval_ticks=parameters.status_ticks

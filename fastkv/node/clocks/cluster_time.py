@@ -77,6 +77,15 @@ class _Report(NamedTuple):
     """How much earlier they can have been sent."""
 
 
+def _entry_bytes(max_keys: int, grace_ms: int, outage_ms: int) -> int:
+    """Return the size of a time entry that ends with its last field in use. Older versions lack the later ones."""
+    if outage_ms:
+        return 24
+    if grace_ms:
+        return 16
+    return 12 if max_keys else 8
+
+
 class ClusterTime:
     """One node's view of cluster time.
 
@@ -428,7 +437,7 @@ class ClusterTime:
             grace_ms = grace_left_ms
         else:
             self._grace_from_ms = 0
-        nbytes = 24 if outage_ms else 16 if grace_ms else 12 if max_keys else 8     # older versions lack later fields
+        nbytes = _entry_bytes(max_keys, grace_ms, outage_ms)
         body = struct.pack("<QIIQq", now_ms, limit, grace_ms, outage_ms, offset_ms or 0)
         builder.append(Kind.ENTRY_TIME, body[:nbytes] if offset_ms is None else body)
         self._last_index, _ = self._raft.propose(builder.take())

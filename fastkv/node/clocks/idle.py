@@ -51,8 +51,11 @@ class IdleTracker:
         self._commands = commands
         self._batcher = batcher
         # As of the last maintenance.
-        self._commit_index = self._stored_index = self._log_bytes = 0
-        self._had_commits = self._is_disk_short = False
+        self._commit_index = 0
+        self._stored_index = 0
+        self._log_bytes = 0
+        self._had_commits = False
+        self._is_disk_short = False
         self._needs_every_tick = True
         self._applied_index = raft.applied_index
         self.iterations = 0
@@ -87,9 +90,12 @@ class IdleTracker:
         is_storing = checkpointer.is_pending or checkpointer.stored_index != self._stored_index
         is_upgrading = raft.membership.version < self._parameters.protocol_version
         self._needs_every_tick = is_awaited or is_storing or is_upgrading
-        self._had_commits, self._is_disk_short = raft.commit_index != self._commit_index, is_disk_short
-        self._commit_index, self._stored_index = raft.commit_index, checkpointer.stored_index
-        self._log_bytes, self._interval = raft.log.nbytes_in_memory, 0
+        self._had_commits = raft.commit_index != self._commit_index
+        self._is_disk_short = is_disk_short
+        self._commit_index = raft.commit_index
+        self._stored_index = checkpointer.stored_index
+        self._log_bytes = raft.log.nbytes_in_memory
+        self._interval = 0
 
     @property
     def busy(self) -> bool:

@@ -97,12 +97,21 @@ class CommandLeader:
         sequencer: Sequencer,
         batcher: WriteBatcher,
     ) -> None:
-        self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
-        self._commands, self._ingress, self._engine = commands, commands.ingress, commands.engine
-        self._time, self._guard, self._writes, self._gossip = time, guard, writes, gossip
-        self._table, self._quotas = machine.table, machine.table.quotas
+        self._parameters = parameters
+        self._raft = raft
+        self._machine = machine
+        self._transport = transport
+        self._time = time
+        self._guard = guard
+        self._writes = writes
+        self._gossip = gossip
+        self._sequencer = sequencer
+        self._batcher = batcher
+        self._ingress = commands.ingress
+        self._engine = commands.engine
         self._engine.set_clock(time.next_unique_us)
-        self._sequencer, self._batcher = sequencer, batcher
+        self._table = machine.table
+        self._quotas = machine.table.quotas
         self._executor = Executor(self._engine, parameters.command_slice_bytes)
         self._is_executor_idle: Callable[[], bool] = self._executor.is_idle     # saves a lookup by name
         self._confirmed: deque[tuple[int, bytes]] = deque()

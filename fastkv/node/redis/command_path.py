@@ -75,9 +75,16 @@ class CommandPath:
         writes: WritePath,
         clock: Callable[[], int],
     ) -> None:
-        self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
-        self._leader, self._guard, self._writes, self._clock = leader, guard, writes, clock
-        self.ingress, self.engine = ingress, ingress.engine
+        self._parameters = parameters
+        self._raft = raft
+        self._machine = machine
+        self._transport = transport
+        self._leader = leader
+        self._guard = guard
+        self._writes = writes
+        self._clock = clock
+        self.ingress = ingress
+        self.engine = ingress.engine
         self.on_message: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
         """Receives the channel and the message of each PUBLISH by a script, and whether it was SPUBLISH."""
         self.relay: Callable[[bytes, bytes], object] = lambda channel, message: None
@@ -88,7 +95,8 @@ class CommandPath:
         self._feed: ChangeFeed | None = None
         self._effects = machine.table.effects
         self._effects.collecting = True
-        leader.on_local_refusal, leader.on_local_outcomes = self._refused, self._deliver
+        leader.on_local_refusal = self._refused
+        leader.on_local_outcomes = self._deliver
         self.on_old_cluster: Callable[[CommandBatch], None] = lambda batch: batch.waiters.fail(Status.UNSUPPORTED)
         """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
         self._origin = 0
@@ -114,7 +122,10 @@ class CommandPath:
         """A heap of (tick, batch ID), at which to look at a blocked batch."""
         self._known_scripts: set[bytes] = set()
         """The scripts that the leader has received recently."""
-        self._scripts_term = self._scripts_until = 0
+        self._scripts_term = 0
+        """The term of the leader that has `_known_scripts`."""
+        self._scripts_until = 0
+        """The tick at which that leader may have evicted them."""
 
     @property
     def busy(self) -> bool:

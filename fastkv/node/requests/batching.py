@@ -25,15 +25,25 @@ class WriteBatcher:
     """Decides whether the open batch of `ingress` stays open."""
 
     def __init__(self, raft: Raft, ingress: Ingress, guard: AuthGuard) -> None:
-        self._raft, self._ingress, self._guard = raft, ingress, guard
-        self._awaited_index = self._until = self._commands_index = self._commands_until = 0
+        self._raft = raft
+        self._ingress = ingress
+        self._guard = guard
+        self._awaited_index = 0
+        """The end of the last batch with several writes. The next batch may wait until that is applied."""
+        self._until = 0
+        """The tick at which it stops waiting."""
+        self._commands_index = 0
+        """Like `_awaited_index`, for Redis requests."""
+        self._commands_until = 0
         self.is_delaying = False
+        """Whether small writes do not wake the node."""
         self._target_bytes = min(TARGET_BATCH_BYTES, ingress.open_limit_bytes // 4)  # a delay must not cause rejections
 
     def proposed(self, count: int, now: int) -> None:
         """Record a proposed batch of `count` writes, for which the next batch may wait."""
         if count > SMALL_BATCH_WRITES:
-            self._awaited_index, self._until = self._raft.log.last_index, now + MAX_DELAY_TICKS
+            self._awaited_index = self._raft.log.last_index
+            self._until = now + MAX_DELAY_TICKS
 
     @property
     def has_many_writers(self) -> bool:
@@ -52,7 +62,8 @@ class WriteBatcher:
     def executed(self, count: int, now: int) -> None:
         """Record a proposed entry with `count` Redis requests, for which the next requests may wait."""
         if count > SMALL_BATCH_WRITES:
-            self._commands_index, self._commands_until = self._raft.log.last_index, now + MAX_DELAY_TICKS
+            self._commands_index = self._raft.log.last_index
+            self._commands_until = now + MAX_DELAY_TICKS
 
     def should_delay_commands(self, now: int) -> bool:
         """Return whether Redis requests should wait for the previous ones to commit."""

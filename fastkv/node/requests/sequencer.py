@@ -41,7 +41,10 @@ class Sequencer:
     """The order of proposals on a leader. `on_release` is called when held writes may be proposed."""
 
     def __init__(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, ingress: Ingress) -> None:
-        self._parameters, self._raft, self._machine, self._ingress = parameters, raft, machine, ingress
+        self._parameters = parameters
+        self._raft = raft
+        self._machine = machine
+        self._ingress = ingress
         self._limit_bytes = min(MAX_OVERLAY_BYTES, raft.parameters.max_uncommitted_bytes // 2)
         self._state = LogState.SHARED
         self.is_shared = True
@@ -110,8 +113,10 @@ class Sequencer:
 
     def _move(self, state: LogState) -> None:
         if state is not self._state:
-            self._state, self._entered_at = state, self._now
-            self.is_shared, self._machine.is_pinned = state is LogState.SHARED, state is LogState.PINNED
+            self._state = state
+            self._entered_at = self._now
+            self.is_shared = state is LogState.SHARED
+            self._machine.is_pinned = state is LogState.PINNED
 
     def tick(self, now: int) -> None:
         """Let the held writes into a stalled log. They would otherwise fail as overloaded."""

@@ -347,7 +347,8 @@ class Wal:
 
     def check_invariants(self) -> None:
         """Check what is true between any two calls."""
-        index, current = self._index, self._current
+        index = self._index
+        current = self._current
         require(self._writer.durable_ticket <= self._ticket, "only written records are durable")
         require(index.base_index <= index.last_index, "the log's base precedes its entries")
         require(index.last_term <= self._hard_state.term, "a term is written before its entries")
