@@ -14,7 +14,7 @@ import pytest
 
 from fastkv.api.http.watch import NdjsonFormat
 from fastkv.codec import MAX_STEPS
-from fastkv.service import slices
+from fastkv.service import results, slices
 from fastkv.service.slices import QueuedCalls
 from fastkv.wire import transaction_json, transactions
 from tests.api.http.harness import HttpApi, get, put, split_responses
@@ -48,7 +48,7 @@ def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: st
 def test_the_largest_transaction_is_handled_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     stages = [
         (transaction_json, "Put"), (transactions, "write_step"), (transactions.Step, "encode"),
-        (transactions, "StepResult"),
+        (results, "decode_write"),
     ]  # fmt: skip
     counted = [calls_per_iteration(monkeypatch, *stage) for stage in stages]
     answer = api.request("POST", "/txn", puts(MAX_STEPS))
