@@ -31,6 +31,7 @@ from fastkv.node import Node
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.deadlines import Deadlines
 from fastkv.node.clocks.peer_clocks import Age, PeerClocks
+from fastkv.node.components import Components
 from fastkv.node.readiness import ReadinessTracker
 from fastkv.node.redis.change_feed import ChangeFeed
 from fastkv.node.redis.command_leader import CommandLeader, _Origin
@@ -716,6 +717,11 @@ def _() -> AbstractContextManager[Any]:
 LIMIT = 200
 
 
+def without_own_checks() -> AbstractContextManager[Any]:
+    """Turn off the nodes' own invariants, so that the simulator's checks have to find the bug."""
+    return mock.patch.object(Components, "check_invariants", lambda self, thorough: None)
+
+
 def seeds_until_caught(
     name: str, *, first: int = 0, limit: int = LIMIT, operations: int = 2000, nodes: int = 5, hunted: bool = False
 ) -> tuple[int, str] | None:
@@ -725,7 +731,7 @@ def seeds_until_caught(
     and the bug's plan overrides.
     """
     _, switch, features, hunt = BUGS[name]
-    with switch():
+    with without_own_checks(), switch():
         for seed in range(first, first + limit):
             plan = replace(draw(seed, features), **hunt) if hunted else draw(seed)
             try:
@@ -736,5 +742,6 @@ def seeds_until_caught(
                 break
         else:
             return None
-    World(seed, nodes=nodes, plan=plan).run(operations=operations)      # otherwise the bug was not the cause
+    with without_own_checks():
+        World(seed, nodes=nodes, plan=plan).run(operations=operations)      # otherwise the bug was not the cause
     return caught
