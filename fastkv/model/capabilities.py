@@ -46,8 +46,6 @@ class Capabilities:
         # Version 6
         self.lease_owners: Final = version >= codes.LEASE_OWNER_MIN_VERSION
         """A lease's record names the user who created it."""
-        self.new_store_format: Final = version >= 6
-        """The state may need a store format that older releases cannot read."""
         self.internal_channels: Final = version >= 6
         """Nodes keep the channels for SCAN cursors and script requests from their subscribers."""
         self.busy_signal: Final = version >= 6

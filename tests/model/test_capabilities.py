@@ -14,6 +14,7 @@ EXCEPTIONS = {
     "api/binary/handshake.py": "negotiation",
     "api/binary/server.py": "negotiation",
     "client/connection.py": "negotiation, without the compiled core",
+    "storage/lmdb/format.py": "the formats of backups, without the compiled core",
     "wire/client.py": "the format of HELLO",
     "model/capabilities.py": "the table",
     "raft/membership.py": "the format of the version itself",

@@ -10,7 +10,6 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.model.capabilities import capabilities_of
 from fastkv.version import __version__
 
 KIND = "lmdb-0.9"
@@ -21,6 +20,8 @@ OLD_FORMAT = 3
 """A store keeps this format while its cluster can be rolled back to a release that reads no other."""
 UNCHECKED_FORMAT = 2
 """The same as OLD_FORMAT, but without a checksum."""
+FORMAT_MIN_VERSION = 6
+"""The first protocol version whose state may need FORMAT."""
 META_KEY = b"meta"
 IDENTITY_KEY = b"identity"
 KEY_COUNTS_KEY = b"K"
@@ -52,8 +53,7 @@ def count_user_keys(meta: StoreMeta, key_counts: bytes | None) -> int:
 def format_for(meta: StoreMeta, *, is_extended: bool) -> int:
     """Return the oldest format that can hold the state. `is_extended` is whether the `extended` tree exists."""
     version = re.search(rb'"version":(\d+)', meta.membership)      # see `Membership.encode`
-    may_need_format = version is not None and capabilities_of(int(version[1])).new_store_format
-    return FORMAT if is_extended or may_need_format else OLD_FORMAT
+    return FORMAT if is_extended or (version and int(version[1]) >= FORMAT_MIN_VERSION) else OLD_FORMAT
 
 
 def encode_meta(meta: StoreMeta, *, is_extended: bool = False) -> bytes:
