@@ -112,9 +112,13 @@ def test_a_node_that_does_not_know_the_users_yet_asks_for_a_retry(tmp_path):
     settings = {"raft": {"election_timeout_ms": 400}, "limits": {"leader_wait_ms": 100}}
     with secure_cluster(tmp_path, 2, settings=settings, etcd=True, in_process=True) as cluster:
         other, node = cluster
-        for _ in range(2):
+        for is_restart in False, True:
             node.start()
             eventually(node.listens, what="the node to listen")
+            if is_restart and node.runtime.service.authenticator.access.users:      # it had saved that commit
+                with Redis(node) as redis:
+                    assert redis.send("PING")
+                break
             with Http(node, ANONYMOUS) as local, Http(node) as http, Redis(node) as redis, raw_client(node) as raw:
                 for client, request in (local, "GET /cluster/access"), (http, "GET /kv/k"), (redis, "PING"):
                     with pytest.raises(NotDone):
