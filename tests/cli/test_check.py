@@ -88,6 +88,8 @@ def test_corruption_is_reported_with_file_offset_meaning_and_remedy(data: Path) 
 
 
 @pytest.mark.parametrize("name", ["snapshots/1.image", "store.ready/data.mdb"])
+@pytest.mark.long
+@pytest.mark.sample
 def test_a_corrupt_snapshot_beside_an_intact_store(data: Path, name: str) -> None:
     (data / name).parent.mkdir()
     (data / name).write_bytes((data / "store" / "data.mdb").read_bytes())

@@ -87,6 +87,7 @@ def test_every_observer_sees_the_leader(one_node: str, fastkv_cli: Fastkv) -> No
     assert int(after.text) > told["token"]
 
 
+@pytest.mark.long
 def test_the_command_is_terminated_and_killed_before_the_lock_can_expire(
     shared_node: Node, fastkv_cli: Fastkv
 ) -> None:

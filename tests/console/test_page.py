@@ -150,6 +150,7 @@ def test_a_chart_is_read_by_keyboard(cluster: Cluster, page: Page) -> None:
 # -- what goes wrong ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_new_leader_and_a_member_that_is_gone(cluster: Cluster, page: Page) -> None:
     old, node = cluster.leader(), cluster.followers()[0]
     look(page, node)

@@ -102,6 +102,7 @@ def test_jobs_do_not_hide_their_queue(shop, page):
     assert rows(page)[2:4] == ["  mail: 306 keys", "celery list · 150"]
 
 
+@pytest.mark.long
 def test_a_search_has_an_address_and_the_back_button_undoes_each_step(shop, page, browser):
     opened(page, shop[0], "cluster")
     page.click("#to-keys")

@@ -66,7 +66,6 @@ def leak_silent_clients(port: int, leaked: ExitStack, count: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.sample
 def test_a_restarted_peer_links_to_a_full_node(cluster: Cluster, node: Node, leaked: ExitStack) -> None:
     peer = cluster.nodes["node-2"]
     peer.kill()

@@ -202,6 +202,7 @@ def test_round_trips_grow_while_a_peer_is_silent(cluster: Cluster) -> None:
     until(leader, lambda now: 0 < now.of("peer_round_trip_seconds", peer=first.node_id) < 1, "the answer to show")
 
 
+@pytest.mark.long
 def test_without_a_majority_there_is_no_leader_and_writes_fail(cluster: Cluster) -> None:
     alone, others = cluster.leader(), cluster.followers()
     before = Scrape(alone)

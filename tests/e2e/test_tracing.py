@@ -78,6 +78,7 @@ def attributes(span: Any) -> dict[str, str]:
     return {each.key: each.value.string_value for each in span.attributes}
 
 
+@pytest.mark.long
 def test_a_forwarded_write_is_one_trace_on_two_nodes(tmp_path: Path, collector: Collector) -> None:
     with Cluster(tmp_path, extra=CONFIG) as cluster:
         environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.url, "OTEL_BSP_SCHEDULE_DELAY": "100"}

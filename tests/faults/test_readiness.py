@@ -57,6 +57,7 @@ def test_a_one_way_link_is_reported_until_it_works_again(cluster: Cluster) -> No
     eventually(lambda: not mute.problems(), within_s=WITHIN_S, what="the end of the problem")
 
 
+@pytest.mark.long
 def test_a_follower_at_an_address_that_the_cluster_does_not_accept_is_not_ready(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         moved = cluster.nodes["node-3"]

@@ -94,6 +94,7 @@ def test_redis_cli_finds_the_cluster_consistent(shard: tuple[Cluster, Ports]) ->
         assert line in output
 
 
+@pytest.mark.long
 def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> None:
     mapped = {
         "KV_REDIS_ADVERTISE_ADDRESS": "kv3.example:16379",

@@ -107,6 +107,7 @@ def test_users_are_the_same_on_all_shards(shards):
     eventually(lambda: last.request("GET", "/kv/app:{a}", None, {"Authorization": "Bearer app.secret"})[0] == 401)
 
 
+@pytest.mark.long
 def test_an_export_is_imported_again(shards, tmp_path):
     with shards.redis() as client:
         client.mset_nonatomic(dict.fromkeys(KEYS[:200], "value"))

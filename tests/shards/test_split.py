@@ -114,6 +114,7 @@ def test_the_largest_value_long_requests_and_eviction_are_replayed(deployment):
         assert 50 < standby.wait_until_equal()["keys"] < 300
 
 
+@pytest.mark.long
 def test_a_pop_that_was_never_delivered_is_recovered_on_the_new_shard(tmp_path):
     with Deployment(tmp_path, settings={"server": {"redis_pop_recovery": True}}) as deployment:
         (source,), job = deployment.start(a=1), bytes(12 * MIB)     # more than the sockets buffer
@@ -187,6 +188,7 @@ def test_a_third_shard_learns_of_splits_that_it_has_missed(deployment):
         assert [row["slots"] for row in kv.status()["shards"]] == ["0-4095", "4096-6143", "6144-8191", "8192-16383"]
 
 
+@pytest.mark.long
 def test_a_source_with_a_small_disk_gives_up_its_log_and_keeps_serving(deployment):
     source, standby = deployment.add("a"), deployment.add("d")
     (node,) = source
@@ -217,6 +219,7 @@ def test_a_split_relieves_a_full_disk(deployment):
         eventually(lambda: client.set(LOW, bytes(MIB)), ignoring=redis.ResponseError, every_s=0.2)
 
 
+@pytest.mark.long
 def test_shards_in_postgresql(deployment, server, tmp_path):
     def add(name):
         storage = postgres_settings(server.dsn, tmp_path)

@@ -110,6 +110,7 @@ def test_a_restore_explains_the_wrong_input_and_a_forgotten_standby_flag(site, t
     assert (result.exit_code, "slots 0-8191" in result.stdout, "with --standby" in result.stderr) == (0, True, True)
 
 
+@pytest.mark.long
 def test_an_import_during_a_split_gives_the_new_shard_the_functions(site, deployment, tmp_path, monkeypatch):
     with redis_client(site.o.leader()) as source:
         source.function_load(LIBRARY)

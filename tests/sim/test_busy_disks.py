@@ -38,6 +38,7 @@ def pass_seconds(lab: Lab, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(4, quick=1))
+@pytest.mark.long
 def test_half_a_second_of_pause_now_and_then_moves_no_leader(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     for number in range(9):
@@ -50,6 +51,7 @@ def test_half_a_second_of_pause_now_and_then_moves_no_leader(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(4, quick=1))
+@pytest.mark.long
 def test_disks_that_are_busy_a_third_of_the_time_move_no_leader(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     lab.burst_us = SECOND // 2

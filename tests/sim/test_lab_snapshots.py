@@ -51,6 +51,8 @@ def test_the_log_stays_short_while_commands_are_agreed_on(seed: int) -> None:
 @pytest.mark.parametrize("conditions", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("crashes", [False, True], ids=["disconnect", "crash"])
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.long
+@pytest.mark.sample
 def test_a_follower_that_was_down_gets_a_snapshot(seed: int, crashes: bool, conditions: Conditions) -> None:
     lab = Lab(seed, **SNAPSHOTS)
     lab.ready()

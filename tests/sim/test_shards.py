@@ -126,6 +126,7 @@ def test_a_planted_bug_is_caught(name):
 
 
 @pytest.mark.interpreted
+@pytest.mark.long
 def test_a_standby_that_has_diverged_never_takes_over():
     def drop_writes(self, batch, first_index, done, copy=ShardLog.copy):
         builder = BatchBuilder()

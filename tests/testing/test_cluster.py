@@ -23,6 +23,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "testing-your-application.md"
 BLOCK, CONFTEST, TESTS = re.findall(r"```python\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)
 
 
+@pytest.mark.long
 def test_the_example_with_the_context_manager() -> None:
     exec(BLOCK, {})
 
@@ -56,6 +57,7 @@ def test_a_node_is_small_isolated_and_leaves_nothing(tmp_path: Path, monkeypatch
         cluster.connect()
 
 
+@pytest.mark.long
 def test_three_nodes_have_all_features_at_once_and_report_a_lost_majority() -> None:
     with TemporaryCluster(nodes=3) as cluster, cluster.connect(timeout=60) as kv:
         assert kv.status()["protocol_version"] == PROTOCOL_VERSION

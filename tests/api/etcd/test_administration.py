@@ -65,6 +65,7 @@ def members_of(etcdctl):
 
 @needs_etcdctl
 @pytest.mark.e2e
+@pytest.mark.long
 def test_a_member_is_added_promoted_made_leader_moved_and_removed(tmp_path):
     with running_cluster(tmp_path, etcd=True, settings=SETTINGS) as cluster:
         etcdctl, joining = Etcdctl([cluster.nodes["node-2"]]), cluster.new_node("node-4")

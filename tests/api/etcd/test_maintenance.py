@@ -36,6 +36,7 @@ def test_status_names_the_leader_by_its_member_id(cluster, etcd):
 
 
 @pytest.mark.e2e
+@pytest.mark.long
 def test_a_node_without_a_majority_lists_all_members_and_is_unhealthy():
     with TemporaryCluster(2, etcd=True) as cluster, EtcdClient(cluster.nodes[0].etcd_url) as client:
         expected = {node.name: [node.etcd_url] for node in cluster.nodes}

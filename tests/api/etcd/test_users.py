@@ -85,6 +85,7 @@ def test_concurrent_changes_keep_each_other_and_what_etcd_cannot_express(cluster
         assert sorted(each["start"] for each in described["write"]) == [f"\xff{number}" for number in range(9)]
 
 
+@pytest.mark.long
 def test_a_locked_out_operator_can_ignore_the_switch(tmp_path):
     with running_cluster(tmp_path, 1, etcd=True) as (node,), etcd_client(node) as etcd:
         assert error_of(etcd, "Auth/Authenticate", name="root", password="early") == auth.NOT_ENABLED

@@ -139,6 +139,7 @@ def test_a_cluster_without_databases_exports_and_refuses_other_databases() -> No
         assert (json.loads(exported.stdout), exported.stderr) == ({"key": "a", "value": "0"}, "")
 
 
+@pytest.mark.long
 def test_an_export_warns_about_databases_beyond_a_lowered_limit(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster

@@ -46,6 +46,7 @@ def test_keys_keep_their_ttl(tmp_path) -> None:
     assert "redis.sock" in errors
 
 
+@pytest.mark.long
 def test_an_rdb_file_from_redis_cli_needs_no_redis(tmp_path) -> None:
     file = tmp_path / "fetched.rdb"
     with closing(redis_7_0(tmp_path)) as redis:

@@ -35,6 +35,8 @@ def kv(node: Node) -> Iterator[Client]:
 
 
 @pytest.mark.parametrize("kind", ["json", "csv"])
+@pytest.mark.long
+@pytest.mark.sample
 def test_export_and_import_round_trip_every_byte(node: Node, kv: Client, tmp_path: Path, kind: str) -> None:
     stored = {b"all/" + BINARY: BINARY, b"all/text": "Zürich\r\n".encode(), b"all/empty": b""}
     for number in range(1500):
@@ -88,6 +90,7 @@ def test_a_truncated_file_changes_nothing(node: Node, kv: Client, content: bytes
     assert not list(kv.scan("broken/"))
 
 
+@pytest.mark.long
 def test_an_interrupted_import_explains_how_to_resume(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "far.csv"
     file.write_text("key,value\n" + "".join(f"far/{number},{number}\n" for number in range(100_000)))

@@ -302,6 +302,8 @@ def random_entry(rng: random.Random, reference: State) -> tuple[int, bytes]:
 
 @pytest.mark.parametrize("seed", range(60))
 @pytest.mark.integration
+@pytest.mark.long
+@pytest.mark.sample
 def test_views_are_copies(seed: int) -> None:
     """Random work; now and then views are opened, read page by page, and closed, and checkpoints come and go."""
     rng = random.Random(seed)

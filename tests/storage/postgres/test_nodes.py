@@ -25,6 +25,7 @@ from tests.storage.postgres.server import PASSWORD, Server
 pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("clean_server")]
 
 
+@pytest.mark.long
 def test_the_tables_follow_the_store_and_the_server_may_go_down(server: Server, tmp_path: Path) -> None:
     extra = storage(server)
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:

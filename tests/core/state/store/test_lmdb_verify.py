@@ -106,6 +106,8 @@ def damaged(content: bytes, pages: list[int], rng: random.Random) -> bytes:
 @WINDOWS
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.integration
+@pytest.mark.long
+@pytest.mark.sample
 def test_corruption_detection_matches_the_reference(tmp_path: Path, seed: int, window_bytes: int) -> None:
     """Also where the damage is such that it shows in nothing but the content."""
     file = written(tmp_path, seed)
