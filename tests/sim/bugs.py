@@ -719,7 +719,11 @@ LIMIT = 200
 
 def without_own_checks() -> AbstractContextManager[Any]:
     """Turn off the nodes' own invariants, so that the simulator's checks have to find the bug."""
-    return mock.patch.object(Components, "check_invariants", lambda self, thorough: None)
+
+    def check_nothing(self: Components, *, thorough: bool) -> None:
+        """Do nothing. A mock would keep each call."""
+
+    return mock.patch.object(Components, "check_invariants", check_nothing)
 
 
 def seeds_until_caught(
