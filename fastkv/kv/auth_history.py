@@ -159,7 +159,7 @@ def _merge_entry(path: str, one: _Document, other: _Document) -> _Entry | None:
     """Return the later of two entries, without the items that the other has removed. Passwords add up instead."""
     if one.entries.get(path) == other.entries.get(path):
         return one.entries[path]
-    holders = [holder for holder, rival in ((one, other), (other, one)) if _survives(path, holder, rival)]
+    holders = [holder for holder, peer in ((one, other), (other, one)) if _survives(path, holder, peer)]
     if not holders:
         return None
     later = max(holders, key=lambda holder: _precedence(holder.entries[path]))

@@ -24,7 +24,7 @@ from fastkv.service.slices import CHUNK_ITEMS, in_chunks, pause
 
 RULE_BYTES = 1024
 RULE_COPIES = 16
-"""The memory of a rule until its change is applied: so many bytes, and so many copies of its text."""
+"""The memory of a rule until its change is applied: a fixed size, and a number of copies of its text."""
 MAX_ATTEMPTS = 20
 MAX_BACKOFF_S = 0.1
 OPEN_DEFAULT = (
