@@ -45,6 +45,7 @@ def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: st
 
 
 @pytest.mark.integration
+@pytest.mark.interpreted
 def test_the_largest_transaction_is_handled_in_chunks(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
     stages = [
         (transaction_json, "Put"), (transactions, "write_step"), (transactions.Step, "encode"),
