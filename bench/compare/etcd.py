@@ -107,7 +107,7 @@ class Etcd:
                 raise BenchmarkError("etcd failed to store the initial keys")
 
     def supports(self, load: Load) -> bool:
-        return True
+        return not load.over_resp
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
         flush_write_buffer(self._leader)

@@ -53,7 +53,7 @@ class FastKV:
         return self._nodes.leader().node_id
 
     def supports(self, load: Load) -> bool:
-        return True
+        return not load.over_resp
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
         return self._run_http(load, data, seconds) if load.over_http else self._run_binary(load, data, seconds)

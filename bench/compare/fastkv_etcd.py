@@ -35,4 +35,4 @@ class FastKVEtcd(Etcd):
         return self._nodes.leader().node_id
 
     def supports(self, load: Load) -> bool:
-        return not load.over_http and load.operation != "lease-get"
+        return load.operation in ("put", "get", "txn")

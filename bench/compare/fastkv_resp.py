@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from bench.compare import redis_benchmark
+from bench.compare import redis_benchmark, resp
 from bench.compare.fastkv import FastKV
 from bench.compare.loads import Data, Load
 from bench.compare.system import Measurement
@@ -12,7 +12,7 @@ from fastkv.chaos.local.node import Settings
 
 
 class FastKVResp(FastKV):
-    """A fastkv cluster whose leader is driven by redis-benchmark."""
+    """A fastkv cluster whose leader is driven by redis-benchmark, or by the generator of the `resp-*` loads."""
 
     name = "fastkv-resp"
 
@@ -26,6 +26,8 @@ class FastKVResp(FastKV):
         return not load.over_http and load.operation != "lease-get"
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
+        if load.over_resp:
+            return resp.fill_and_run(self._port, self._servers, load, data, seconds)
         return redis_benchmark.run(self._port, self._servers, load, data, seconds)
 
     @property

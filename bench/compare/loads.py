@@ -4,17 +4,33 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Literal, Self, cast
+from typing import Literal, Self, cast, get_args
 
-Operation = Literal["put", "get", "lease-get", "txn", "http-put", "http-get"]
+Operation = Literal[
+    "put", "get", "lease-get", "txn", "http-put", "http-get",
+    "resp-set", "resp-get", "resp-hset", "resp-list", "resp-xadd", "resp-zadd", "resp-queue",
+]  # fmt: skip
 
 TRANSACTION_KEYS = 3
-_LOAD = re.compile(r"(put|get|lease-get|txn|http-put|http-get)-c(\d+)(?:x(\d+))?")
+RESP_WRITES = {
+    "resp-set-c1": "SET, one connection",
+    "resp-set-c50": "SET",
+    "resp-hset-c50": "HSET",
+    "resp-list-c50": "LPUSH and RPOP",
+    "resp-xadd-c50": "XADD",
+    "resp-zadd-c50": "ZADD",
+    "resp-queue-c50": "A job queue's scripts",
+    "resp-set-c50x16": "SET, pipelines of 16",
+    "resp-hset-c50x16": "HSET, pipelines of 16",
+}
+"""The writes that are compared with a replicated Valkey, and their labels."""
+_LOAD = re.compile(rf"({'|'.join(get_args(Operation))})-c(\d+)(?:x(\d+))?")
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """One load. `http-*` loads use a system's JSON API, and the others its fastest protocol.
+    """One load. `http-*` loads use a system's JSON API, `resp-*` are in `resp.py`, and the others use its fastest
+    protocol.
 
     `get` is linearizable through a batched ReadIndex round. `lease-get` uses the leader lease in systems that have one,
     and is the same as `get` in the others. `txn` puts three keys atomically.
@@ -45,6 +61,10 @@ class Load:
     @property
     def over_http(self) -> bool:
         return self.operation.startswith("http")
+
+    @property
+    def over_resp(self) -> bool:
+        return self.operation.startswith("resp")
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,7 +42,10 @@ class Measurement:
 
 
 class System(Protocol):
-    """A system under test. The call order is `missing`, `version`, `start`, `fill`, then `run` for each load."""
+    """A system under test. The call order is `missing`, `version`, `start`, `fill`, then `run` for each load.
+
+    A `resp-*` load has a start of its own, and creates its data without `fill`.
+    """
 
     name: str
 

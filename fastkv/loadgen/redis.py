@@ -11,13 +11,14 @@ from fastkv.wire.resp import RespReader, encode_command
 RECEIVE_BYTES = 1024
 
 
-def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool, db: int = 0) -> None:
-    """Authenticate as HELLO does, and select the database and the read mode. Raises ConnectionError if refused."""
+def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool | None, db: int = 0) -> None:
+    """Authenticate as HELLO does, and select the database and any read mode. Raises ConnectionError if refused."""
     if credentials:
         _call(client, b"AUTH", *auth_arguments(credentials))
     if db:
         _call(client, b"SELECT", b"%d" % db)
-    _call(client, b"READONLY" if stale else b"READWRITE")
+    if stale is not None:
+        _call(client, b"READONLY" if stale else b"READWRITE")
 
 
 def _call(client: socket.socket | TlsSocket, *words: bytes) -> None:

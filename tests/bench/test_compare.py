@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import struct
@@ -10,15 +11,19 @@ import sys
 from pathlib import Path
 
 import pytest
+import redis
 
 from bench.compare import __main__ as program
-from bench.compare import h2load, report, wrk
+from bench.compare import h2load, report, resp, wrk
 from bench.compare.etcd import Etcd
+from bench.compare.fastkv_resp import FastKVResp
 from bench.compare.grpc import field, framed, number_field
-from bench.compare.loads import Data, Load
+from bench.compare.loads import RESP_WRITES, Data, Load
+from bench.compare.redis import REPLICAS, Redis, ReplicatedRedis
 from bench.compare.redis_benchmark import _set_batches
 from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
+from tests.framework.cluster import TOLERANT_ELECTION_MS
 
 pytestmark = pytest.mark.long
 
@@ -33,6 +38,7 @@ ROOT = Path(__file__).parents[2]
         ("http-get-c64", Load("http-get", 64, 1)),
         ("lease-get-c64", Load("lease-get", 64, 1)),
         ("txn-c64x16", Load("txn", 64, 16)),
+        ("resp-hset-c50x16", Load("resp-hset", 50, 16)),
     ],
 )
 def test_load_name_round_trips(text: str, expected: Load) -> None:
@@ -155,14 +161,14 @@ def measured(throughput: float, p99_us: float, p999_us: float | None = None) -> 
     return Measurement(throughput, p99_us / 2, p99_us, p999_us, 1, 1000, 2.0, 0.5, {"a": 0.01, "b": 0.02})
 
 
-def test_rows_are_medians_and_ratios_of_medians() -> None:
+def test_rows_are_medians_and_ratios_are_paired_by_round() -> None:
     by_system = {
         "etcd": {"put-c1": [measured(100, 900), measured(90, 800), measured(300, 1000)]},
         "fastkv": {"put-c1": [measured(400, 100, 200), measured(500, 90, 300), measured(600, 110, 400)], "get-c1": []},
     }
     etcd, fastkv = report.rows(by_system, ["put-c1", "get-c1"])
     assert (etcd.system, etcd.throughput, etcd.lowest, etcd.highest, etcd.p99_us) == ("etcd", 100, 90, 300, 900)
-    assert etcd.ratio == 5.0
+    assert (etcd.ratio, etcd.lowest_ratio, etcd.highest_ratio) == (4, 2, 500 / 90)
     assert etcd.p99_ratio == pytest.approx(100 / 900)
     assert etcd.cpu_us_each == pytest.approx(30)
     assert etcd.tool_share == 0.25
@@ -181,6 +187,56 @@ def test_table_is_markdown() -> None:
     assert len({line.count("|") for line in lines}) == 1
     assert "12,345" in lines[2]
     assert "0.03" in lines[2]
+
+
+def test_each_resp_load_has_its_own_start_and_the_order_alternates() -> None:
+    loads = [Load.parse(name) for name in ("resp-set-c1", "put-c1", "get-c1", "resp-zadd-c1")]
+    first, second = (
+        [(system.name, *map(str, each)) for system, each in program.turns([ReplicatedRedis(), FastKVResp()], loads, n)]
+        for n in range(2)
+    )
+    assert first == [
+        ("fastkv-resp", "put-c1", "get-c1"),
+        ("redis-replicated", "resp-set-c1"), ("fastkv-resp", "resp-set-c1"),
+        ("redis-replicated", "resp-zadd-c1"), ("fastkv-resp", "resp-zadd-c1"),
+    ]  # fmt: skip
+    assert second == [first[i] for i in (0, 2, 1, 4, 3)]
+
+
+@pytest.mark.e2e
+@pytest.mark.needs("redis-server", "redis-benchmark")
+def test_replicated_redis_is_compared_with_fastkv(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(FastKVResp, "settings", {"raft": {"election_timeout_ms": TOLERANT_ELECTION_MS}})
+    output = tmp_path / "result.json"
+    options = ["--systems=redis-replicated,fastkv-resp", "--loads=resp-queue-c4x3", "--rounds=1", "--seconds=0.1"]
+    assert program.main([*options, "--keys=100", f"--data-dir={tmp_path}", f"--output={output}"]) == 0
+    replicated, ours = json.loads(output.read_text())["rows"]
+    assert replicated["ratio"] == ours["throughput"] / replicated["throughput"]
+
+
+@pytest.mark.needs("redis-server")
+def test_resp_loads_reach_the_replicas_and_keep_their_data_bounded(tmp_path: Path) -> None:
+    system = ReplicatedRedis()
+    with Servers(tmp_path) as servers:
+        system.start(tmp_path, servers)
+        for name in *RESP_WRITES, "resp-get-c2":
+            system.run(Load.parse(name), Data(200, 100), 0.05)
+        with redis.Redis("127.0.0.1", system.port) as primary:
+            assert primary.info()["connected_slaves"] == len(REPLICAS)
+            assert primary.info("commandstats")["cmdstat_wait"]["calls"] > len(RESP_WRITES)
+            assert (len(primary.keys("key:*")), len(primary.keys("hash:*")), primary.zcard("scores")) == (200,) * 3
+            assert (primary.hlen(f"hash:{199:012}"), primary.strlen(f"key:{199:012}")) == (10, 100)
+            assert 200 <= primary.llen("list") <= 202       # the warm-up and the run may each end with a push
+            assert 200 <= primary.llen("jobs:waiting") == len(primary.keys("job:*")) <= 202
+
+
+@pytest.mark.needs("redis-server")
+def test_resp_load_fails_if_its_data_is_missing(tmp_path: Path) -> None:
+    system = Redis()
+    with Servers(tmp_path) as servers:
+        system.start(tmp_path, servers)
+        with pytest.raises(BenchmarkError, match="found no data"):
+            resp.run(system.port, servers, Load.parse("resp-get-c1"), resp.DATA, 0.05)
 
 
 def test_invalid_options_exit_with_status_2() -> None:
