@@ -35,10 +35,15 @@ class FastKV:
         return __version__
 
     def start(self, directory: Path, servers: Servers) -> None:
-        self._directory = directory
-        self._servers = servers
-        self._nodes = Nodes(directory, servers, count=NODES, settings=self.settings)
-        self._nodes.start()
+        nodes = Nodes(directory, servers, count=NODES, settings=self.settings)
+        nodes.start()
+        self.attach(nodes)
+
+    def attach(self, nodes: Nodes) -> None:
+        """Use running nodes."""
+        self._directory = nodes.directory
+        self._servers = nodes.servers
+        self._nodes = nodes
 
     def fill(self, data: Data) -> None:
         from fastkv.loadgen import runner

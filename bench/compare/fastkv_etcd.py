@@ -23,10 +23,16 @@ class FastKVEtcd(Etcd):
         return FastKV().version()
 
     def start(self, directory: Path, servers: Servers) -> None:
-        self._directory, self._servers = directory, servers
-        self._nodes = Nodes(directory, servers, count=MEMBERS, etcd=True)
-        self._nodes.start()
-        self._leader = self._nodes.leader().etcd_url
+        nodes = Nodes(directory, servers, count=MEMBERS, etcd=True)
+        nodes.start()
+        self.attach(nodes)
+
+    def attach(self, nodes: Nodes) -> None:
+        """Use running nodes."""
+        self._directory = nodes.directory
+        self._servers = nodes.servers
+        self._nodes = nodes
+        self._leader = nodes.leader().etcd_url
 
     def fill(self, data: Data) -> None:
         self._nodes.fill(data.keys, data.value_bytes)

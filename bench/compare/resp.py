@@ -10,6 +10,7 @@ import itertools
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from bench.compare.loads import Data, Load
@@ -114,32 +115,31 @@ def checked(result: dict[str, Any]) -> dict[str, Any]:
     return result
 
 
-def fill(port: int, commands: Commands, numbers: range, *, waits: bool = False, **options: Any) -> None:
+def fill(port: int, commands: Commands, numbers: range, *, waits: bool = False) -> None:
     """Load the scripts, and create the keys with these numbers. Raises BenchmarkError."""
     for script in commands.scripts:
-        checked(send(port, [["SCRIPT", "LOAD", script]], count=1, **options))
+        checked(send(port, [["SCRIPT", "LOAD", script]], count=1))
     pipeline = math.gcd(len(numbers), FILL_PIPELINE)
     count = len(numbers) // pipeline
     result = send(
         port, [commands.fill.split()], pipeline=pipeline, waits=waits, first=numbers.start, count=count,
-        connections=FILL_CONNECTIONS, max_seconds=600, **options,
+        connections=FILL_CONNECTIONS, max_seconds=600,
     )  # fmt: skip
     if checked(result)["ok"] != count:
         raise BenchmarkError("storing the initial keys timed out")
 
 
-def run(
-    port: int, servers: Servers, load: Load, data: Data, seconds: float, *, waits: bool = False, **options: Any
-) -> Measurement:
+def run(port: int, servers: Servers, load: Load, data: Data, seconds: float, *, waits: bool = False) -> Measurement:
     """Warm up, and run a load on filled data. With `waits`, `WAIT 1 0` follows each pipeline of writes.
 
     The latencies are those of whole pipelines. Raises BenchmarkError if a request fails.
     """
     commands = [line.split() for line in commands_of(load.operation, data).measured]
-    options |= {"pipeline": load.depth, "waits": waits and not load.reads, "connections": load.connections}
-    checked(send(port, commands, max_seconds=WARM_UP_SHARE * seconds, **options))
+    waits = waits and not load.reads
+    generate = partial(send, port, commands, pipeline=load.depth, waits=waits, connections=load.connections)
+    checked(generate(max_seconds=WARM_UP_SHARE * seconds))
     cpu = servers.cpu_seconds()
-    result = checked(send(port, commands, max_seconds=seconds, **options))
+    result = checked(generate(max_seconds=seconds))
     latency = result["latency_us"]
     return Measurement(
         throughput=result["throughput"] * load.depth,
