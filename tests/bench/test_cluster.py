@@ -14,13 +14,14 @@ import pytest
 
 from bench.cluster import common, idle, scaling
 from bench.cluster.background_writes import Round
+from tests.framework.cluster import TOLERANT_ELECTION_MS
 
 ROOT = Path(__file__).parents[2]
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
-def measured(program: str, directory: Path, *arguments: str) -> dict[str, Any]:
+def results_of(program: str, directory: Path, *arguments: str) -> dict[str, Any]:
     output = directory / "result.json"
     command = [sys.executable, "-m", f"bench.cluster.{program}", "--rounds", "1", "--output", str(output)]
     done = subprocess.run(
@@ -28,7 +29,11 @@ def measured(program: str, directory: Path, *arguments: str) -> dict[str, Any]:
         cwd=ROOT, capture_output=True, text=True, timeout=200, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    (found,) = json.loads(output.read_text())["rounds"]
+    return dict(json.loads(output.read_text()))
+
+
+def measured(program: str, directory: Path, *arguments: str) -> dict[str, Any]:
+    (found,) = results_of(program, directory, *arguments)["rounds"]
     return dict(found)
 
 
@@ -94,4 +99,18 @@ def test_postgres_password_file_has_an_absolute_path(
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can create cgroups")
 def test_emulated_machines(tmp_path: Path) -> None:
     rows = measured("shards", tmp_path, "scaling", "--seconds", "1")
-    assert [label for label, row in rows.items() if row["writes/s"]] == ["1 shards", "2 shards", "4 shards"]
+    assert sorted(label for label, row in rows.items() if row["writes/s"]) == ["1 shards", "2 shards", "4 shards"]
+
+
+SMALL_SIZE = ("--keys=1000", "--seconds=0.2", "--rate=500", "--valkey=redis-server")
+SMALL_SETTINGS = {"raft": {"election_timeout_ms": TOLERANT_ELECTION_MS}, "storage": {"checkpoint_age_s": 1}}
+
+
+@pytest.mark.needs("redis-server")
+def test_sizes_cover_a_checkpoint_and_give_both_stores_the_same_work(tmp_path: Path) -> None:
+    found = results_of("sizes", tmp_path, *SMALL_SIZE, f"--settings={json.dumps(SMALL_SETTINGS)}")
+    ours, theirs = found["fastkv"], found["valkey"]
+    assert ours["checkpoints"] >= 1
+    assert len(ours["writes_per_s"]) == len(theirs["writes_per_s"])
+    assert ours["writes_before_restart"] == theirs["writes_before_restart"]
+    assert all(each[name] > 0 for each in (ours, theirs) for name in ("anonymous_mb", "disk_mb", "restart_s"))

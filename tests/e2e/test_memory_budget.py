@@ -18,32 +18,22 @@ import fastkv
 from tests.api.etcd.etcdctl import Etcdctl
 from tests.cli.in_process import run
 from tests.e2e.capacity import MIB
+from tests.framework.cgroups import memory_cgroup
 from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
 
-CGROUPS = Path("/sys/fs/cgroup")
-
 
 @contextmanager
 def cgroup(limit_bytes: int) -> Iterator[tuple[str, ...]]:
-    """Create a memory cgroup, and yield the command that runs a program in it."""
-    is_v1 = (CGROUPS / "memory").is_dir()
-    own = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
-    parent = CGROUPS / "memory" / next(name for _, kind, name in own if kind == "memory")[1:] if is_v1 else CGROUPS
-    path = parent / f"fastkv-test-{os.urandom(4).hex()}"
-    try:
-        path.mkdir()
-    except OSError as error:
-        pytest.skip(f"cannot create a cgroup: {error}")
-    try:
-        (path / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(limit_bytes))
-        (path / ("memory.swappiness" if is_v1 else "memory.swap.max")).write_text("0")
-        yield "sh", "-c", f'echo $$ > {path}/cgroup.procs && exec "$@"', "sh"
-    finally:
-        eventually(lambda: not (path / "cgroup.procs").read_text(), what="an empty cgroup")
-        path.rmdir()
+    """Yield the command of `memory_cgroup`, or skip the test."""
+    with ExitStack() as stack:
+        try:
+            command = stack.enter_context(memory_cgroup(limit_bytes))
+        except OSError as error:
+            pytest.skip(f"cannot create a cgroup: {error}")
+        yield command
 
 
 @contextmanager
