@@ -5,7 +5,8 @@
 Each hash has four short fields, and every tenth has a TTL. Each time is that of a whole `fastkv import` process, into a
 new cluster:
 
-  replica   --cutover: receives the snapshot through PSYNC, loads it, and releases the TTLs
+  replica   --cutover: receives the snapshot through PSYNC, loads it, and releases the TTLs. Meanwhile, 50
+            connections send --write-rate INCRs per second to the source, and none may be lost
   file      imports dump.rdb
   scan      reads the running Redis with ordinary commands
   again     repeats `scan` with --delete, when nothing has changed
@@ -19,9 +20,11 @@ import os
 import statistics
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, nullcontext
 from dataclasses import astuple, dataclass
 from pathlib import Path
 
@@ -29,10 +32,13 @@ import redis
 
 from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes, running
+from bench.compare import resp
 from bench.compare.redis import Redis
 from bench.processes import temporary_servers
 
 WAYS = ("replica", "file", "scan")
+WRITERS = 50
+COUNTER = "writes"
 FILL_KEYS = 20_000
 FILL = """
 for n = ARGV[1], ARGV[2] - 1 do
@@ -58,6 +64,7 @@ def main() -> int:
     parser = common.make_parser("redis_import", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--valkey", default="redis-server", help="the source's program (default: %(default)s)")
+    parser.add_argument("--write-rate", type=float, default=1000, help="during `replica` (default: %(default)s)")
     parser.add_argument("--only", choices=WAYS, help="measure only this way")
     options = parser.parse_args()
     program = common.find_valkey(parser, options.valkey)
@@ -66,8 +73,7 @@ def main() -> int:
         for _ in range(options.rounds):
             rounds.append({})
             for way in [options.only] if options.only else WAYS:
-                rounds[-1] |= measure(way, url, file, options)
-                source.client_unpause()
+                rounds[-1] |= measure(way, source, url, file, options)
         results["rounds"] = rounds
     print("| | keys per second | CPU µs per key, import | all nodes | writers paused, ms |\n|---|---:|---:|---:|---:|")
     for name in rounds[0]:
@@ -92,11 +98,35 @@ def filled_redis(program: str, options: argparse.Namespace) -> Iterator[tuple[re
             yield client, url, Path(servers.directory, "dump.rdb")
 
 
-def measure(way: str, url: str, file: Path, options: argparse.Namespace) -> dict[str, Result]:
+@contextmanager
+def writing(source: redis.Redis, rate: float) -> Iterator[None]:
+    """Increment COUNTER at this rate. On exit, end the pause of a cutover, and delete the counter."""
+    stopped = threading.Event()
+    port = source.get_connection_kwargs()["port"]
+    source.set(COUNTER, 0)
+    with ThreadPoolExecutor(1) as pool:
+        sent = pool.submit(
+            resp.send, port, [["INCR", COUNTER]], connections=WRITERS, rate=rate, max_seconds=86_400,
+            on_progress=lambda _: stopped.is_set(),
+        )  # fmt: skip
+        try:
+            yield
+        finally:
+            stopped.set()
+            source.client_unpause()
+    resp.checked(sent.result())
+    source.delete(COUNTER)
+
+
+def measure(way: str, source: redis.Redis, url: str, file: Path, options: argparse.Namespace) -> dict[str, Result]:
     """Import into a new cluster, and check the number of keys."""
     arguments = {"replica": [url, "--cutover"], "file": [str(file)], "scan": [url]}[way]
     with running("import", options.data_dir) as nodes, redis.Redis("127.0.0.1", nodes.leader().raft_port) as kv:
-        found = {way: run_import(nodes, options.keys, *arguments)}
+        with writing(source, options.write_rate) if way == "replica" else nullcontext():
+            found = {way: run_import(nodes, options.keys, *arguments)}
+            if kv.get(COUNTER) != source.get(COUNTER):
+                raise RuntimeError(f"{way}: fastkv lacks writes that the source has acknowledged")
+        kv.delete(COUNTER)
         if (stored := kv.dbsize() - (way == "replica")) != options.keys:       # a follower keeps its state in a key
             raise RuntimeError(f"{way}: fastkv has {stored:,} keys instead of {options.keys:,}")
         if way == "scan":
