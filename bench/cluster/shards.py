@@ -6,12 +6,16 @@
 
 A cgroup with a CPU quota stands for each node's machine, which needs root. The nodes still share the disk and the CPU's
 caches. Each loaded shard has its own redis-benchmark, with 128 SETs of 100 bytes in flight. `pause` uses no quotas.
+
+The timeouts are not the defaults: elections start after 3 s and heartbeats follow every 300 ms, so that a throttled or
+saturated node keeps its leadership.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
+import random
 import subprocess
 import sys
 import tempfile
@@ -85,7 +89,7 @@ def _rates(nodes: list[Node], seconds: float) -> list[list[float]]:
 
 def scaling(parent: Path, seconds: float) -> Rows:
     """Yield the writes of all shards, with 8 % of a core for each node."""
-    for count in 1, 2, 4:
+    for count in random.sample((1, 2, 4), 3):       # so that a drift in the machine's speed favours none
         with _deployment(parent) as deployment:
             clusters = deployment.start(**{f"s{number}": 3 for number in range(count)})
             leaders = [cluster.leader() for cluster in clusters]
@@ -137,6 +141,11 @@ def pause(parent: Path, seconds: float) -> Rows:
 def valid_rounds(rounds: list[dict[str, dict[str, float]]]) -> list[dict[str, dict[str, float]]]:
     """Return the rounds in which the quotas were the limit."""
     return [rows for rows in rounds if all(row.get("quota used", 1) >= MIN_QUOTA_USE for row in rows.values())]
+
+
+def gains(rounds: list[dict[str, dict[str, float]]], shards: int) -> list[float]:
+    """Return the writes of this many shards divided by those of one, for each valid round of `scaling`."""
+    return [rows[f"{shards} shards"]["writes/s"] / rows["1 shards"]["writes/s"] for rows in valid_rounds(rounds)]
 
 
 def main() -> int:

@@ -1,4 +1,4 @@
-"""Measure the figures of the README and docs/performance.md in one run, and write their tables.
+"""Measure the figures of the README and docs/performance.md, and write their tables.
 
 It needs root for the shards, and the programs of the other benchmarks. bench/results.json keeps the measurements.
 """

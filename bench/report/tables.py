@@ -9,7 +9,8 @@ from pathlib import Path
 from statistics import mean, median
 from typing import Any
 
-from bench.cluster.shards import valid_rounds
+from bench.cluster.shards import gains, valid_rounds
+from bench.compare.loads import RESP_WRITES
 
 ROOT = Path(__file__).parents[2]
 RESULTS = ROOT / "bench" / "results.json"
@@ -25,6 +26,14 @@ SYSTEMS = {
     "fastkv-etcd": "fastkv, gRPC by `h2load`", "etcd": "etcd, gRPC by `h2load`",
 }  # fmt: skip
 COMMANDS = ("hset", "lpush", "brpop", "zadd", "xadd")
+RESP_LOADS = RESP_WRITES | {"resp-get-c1": "GET, one connection", "resp-get-c50": "GET"}
+SIZES = {
+    "size-100k": "--keys 100000",
+    "size-1m": "--keys 1000000",
+    "size-10m": "--keys 10000000",
+    "size-4x-memory": "--keys 2200000 --value-bytes 1000 --memory-mib 512",
+}
+"""The arguments of bench.cluster.sizes."""
 
 Results = dict[str, Any]
 Rows = Iterator[Sequence[str | float]]
@@ -35,6 +44,11 @@ def figure(value: float) -> str:
     """Format a number with two significant digits, which is all that the noise allows."""
     rounded = float(f"{value:.2g}")
     return f"{rounded:,.0f}" if rounded >= 10 or not rounded else f"{rounded:#.2g}"
+
+
+def with_range(rounds: Sequence[float]) -> str:
+    """Format the median of the rounds, with the lowest and the highest."""
+    return f"{figure(median(rounds))} ({figure(min(rounds))}–{figure(max(rounds))})"
 
 
 def _compared(results: Results, load: str, system: str, field: str = "throughput") -> float:
@@ -50,9 +64,6 @@ def _throughput(results: Results) -> Rows:
     yield "Operations per second", *SYSTEMS.values()
     for load, label in LOADS.items():
         yield label, *(_compared(results, load, system) for system in SYSTEMS)
-    for count in 1, 2, 4:
-        rate = median(_of_shards(results["scaling"], f"{count} shards", "writes/s"))
-        yield f"Writes, {count} throttled shard{'s' * (count > 1)}", rate, "", "", ""
 
 
 def _setup(results: Results) -> Rows:
@@ -109,6 +120,13 @@ def _etcd(results: Results) -> Rows:
     yield "Idle leader: % of a core", *(100 * results["idle"][name]["the leader"] for name in ("3 nodes", "etcd"))
 
 
+def _scaling(results: Results) -> Rows:
+    yield "Shards", "Writes ÷ those of one shard (range)", "Rounds"
+    for count in 2, 4:
+        ratios = gains(results["scaling"]["rounds"], count)
+        yield str(count), with_range(ratios), str(len(ratios))
+
+
 def _shards(results: Results) -> Rows:
     counts = "2", "4", "16"
     yield "Shards", *counts
@@ -146,14 +164,14 @@ def _transfers(results: Results) -> Rows:
     yield "Share of the write rate that remains meanwhile", backup["busy_throughput"] / backup["quiet_throughput"]
     yield "Restore, s", results["backup"]["restore_seconds"]
     yield "Import of small hashes from Valkey, keys per second", imported["replica"]["keys_per_s"]
-    yield "Pause of its writers at the cutover, ms", imported["replica"]["paused_ms"]
+    yield "Pause at the cutover, ms", imported["replica"]["paused_ms"]
 
 
 TABLES: dict[str, Callable[[Results], Rows]] = {
     table.__name__[1:]: table
     for table in (
-        _throughput, _setup, _latency, _apis, _leases, _commands, _queues, _etcd, _shards, _overhead, _pauses,
-        _distance, _transfers,
+        _throughput, _setup, _latency, _apis, _leases, _commands, _queues, _etcd, _scaling, _shards, _overhead,
+        _pauses, _distance, _transfers,
     )
 }  # fmt: skip
 
