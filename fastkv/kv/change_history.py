@@ -167,18 +167,28 @@ class ChangeHistory:
         view = RangeView(self._table, key, key + b"\0", revision)
 
         def resume() -> None:
-            if view.omitted_at or (view.previous is None and self.lacks(view.caught_up)):
+            if view.omitted_at or (not _has_record(view) and self.lacks(view.caught_up)):
                 reply((Status.COMPACTED, view.omitted_at or self.oldest, b""))
             elif view.previous is None:
                 resume_at(view.caught_up)
+            elif view.rewinding:        # it needs the later changes too
+                view.catch_up(self._table.history, self._table.revision)
+                self.collect(view, resume, fail)
             else:
                 record = view.previous.read(key)[1]
                 reply((Status.OK, revision, visible_part(record)) if record else (Status.KEY_NOT_FOUND, revision, b""))
 
+        def fail(status: int) -> None:
+            reply((status, 0, b""))
+
         if self.lacks(revision):
             resume()
         else:
-            self.collect(view, resume, lambda status: reply((status, 0, b"")))
+            self.collect(view, resume, fail)
+
+    def find_in_memory(self, key: bytes, revision: int) -> bytes | None:
+        """Return a key's record at a revision, or None unless the changes in memory lead to one."""
+        return self._table.get_as_of(key, revision)[2] or None
 
     @property
     def is_busy(self) -> bool:
@@ -211,7 +221,7 @@ class ChangeHistory:
     def _step(self, read: _Read) -> bool:
         """Continue or finish a read. Return whether it could."""
         view = read.view
-        if _is_one_key(view) and view.previous is not None:      # only a key's first change matters
+        if _is_one_key(view) and _has_record(view):      # only a key's first change matters
             view.caught_up = self._table.revision
         if view.caught_up >= self._table.history.compacted or self.lacks(view.caught_up):
             read.resume()
@@ -232,6 +242,10 @@ class ChangeHistory:
         reads, self._reads = self._reads, deque()
         for read in reads:
             read.fail(status)
+
+
+def _has_record(view: RangeView) -> bool:
+    return view.previous is not None and not view.rewinding
 
 
 def _is_one_key(view: RangeView) -> bool:

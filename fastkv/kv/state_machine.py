@@ -117,7 +117,10 @@ class StateMachine:
 
     @property
     def state_hash(self) -> int:
-        """A hash of the state. It is equal on all nodes at the same `applied_index` unless they have diverged."""
+        """A hash of the state. It is equal on all nodes at the same `applied_index` unless they have diverged.
+
+        It may be 0 in the middle of an entry. Reading it digests the long strings that were edited meanwhile.
+        """
         return self.table.state_hash
 
     def apply(self, segment: Segment, first: int, last: int, results: WriteBuffer | None) -> int:

@@ -82,7 +82,6 @@ class NodeStatus:
     """Those whose quota has been reached."""
     keys_evicted: Mapping[int, int] = field(default_factory=dict)
     """The evictions that this node has applied, by database."""
-    state_hash: int
     store_away: str
     """Why checkpoints do not reach PostgreSQL; empty if they do, or if PostgreSQL is not used."""
     views_open: int
@@ -201,7 +200,6 @@ def build_status(parts: Components) -> NodeStatus:
         quotas=quotas.settings,
         full_scopes=tuple(quotas.full_scopes),
         keys_evicted=quotas.evicted_by_db,
-        state_hash=machine.state_hash,
         store_away=machine.checkpointer.store_away,
         views_open=len(machine.scan_views),
         time_known=parts.time.known,

@@ -309,6 +309,11 @@ class NodeService:
         """Whether the node serves current reads and counts towards a quorum, as GET /health reports."""
         return all(self._node.status().checks.values())
 
+    @property
+    def state_hash(self) -> int:
+        """See `StateMachine.state_hash`."""
+        return self._node.machine.state_hash
+
     def status(self) -> NodeStatus:
         """Return the node's current status."""
         return self._node.status()

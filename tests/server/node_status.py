@@ -14,7 +14,7 @@ LEADING = NodeStatus(
     membership=Membership.of(Member(node_id, f"{node_id}:9001", f"{node_id}:8081") for node_id in NODES),
     newest_version=1, cluster_version=1, peers={}, status_age_ms={}, lags=dict.fromkeys(NODES, 0),
     base_index=0, last_index=10, durable_index=10, commit_index=10, applied_index=9, log_bytes=1 << 26,
-    log_has_space=True, revision=9, keys=100, state_hash=7, store_away="", views_open=0,
+    log_has_space=True, revision=9, keys=100, store_away="", views_open=0,
     databases={0: 60, 3: 40}, database_limit=16,
     keys_expiring_by_db={0: 30},
     time_known=True, leases=2, keys_expiring=30, keys_expired=400, watchers=5, watchers_dropped=6, history_bytes=7000,

@@ -2,6 +2,7 @@
 
 cimport cython
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key
@@ -11,8 +12,15 @@ from fastkv._core.state.memory.prefetch cimport prefetch
 cdef enum ChangeKind:
     WRITTEN
     EDITED                          # the value resembles the previous one, so a patch is worth trying
+    PARTIAL                         # a long string with edits; the data is a `Partial`
+    BLOCK                           # a part of such a string, which is not logged; see partial_strings.pyx
     DELETED
     UNKNOWN                         # another API's entry in flight may change the key
+
+
+cdef struct Partial:
+    uint64_t id
+    Py_ssize_t length
 
 
 # The key and the data follow the struct.
@@ -37,6 +45,17 @@ cdef inline Key key_of(const Change* change) noexcept:
 
 cdef inline Key data_of(const Change* change) noexcept:
     return Key(<const uint8_t*>(change + 1) + change.key_len, change.data_len)
+
+
+cdef inline Partial partial_of(const Change* change) noexcept:
+    cdef Partial string
+    memcpy(&string, data_of(change).at, sizeof(Partial))
+    return string
+
+
+cdef inline Key contents_of(const Change* change) noexcept:
+    """Return the new value of a key. That of a PARTIAL change has only a length, and no address."""
+    return Key(NULL, partial_of(change).length) if change.kind == PARTIAL else data_of(change)
 
 
 cdef inline void prefetch_ahead(Change** changes, Py_ssize_t at, Py_ssize_t count) noexcept:

@@ -111,13 +111,17 @@ cdef class Context:
     # Return what a key holds, or None. `inspect` leaves `data` None, which saves a copy.
     cdef Value get(self, Key key)
     cdef Value inspect(self, Key key)
-    # The same, but raise WRONGTYPE unless the key is missing or has this KeyType.
+    # The same, but a string may have only its length, which costs the same however long it is.
+    cdef Value locate(self, Key key)
+    # Like `get` and `inspect`, but raise WRONGTYPE unless the key is missing or has this KeyType.
     cdef Value get_typed(self, Key key, uint8_t key_type)
     cdef Value inspect_typed(self, Key key, uint8_t key_type)
     # Replace whatever a key holds. `data` must not be borrowed from the workspace.
     cdef int put(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1
     # Store the successor of the value that the command has read. It resembles that value, and keeps its pages.
     cdef int update(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1
+    # Change only the lease field of what the command has just read.
+    cdef int set_lease(self, Key key, Value value, uint64_t lease) except -1
     # Delete a key, and return whether it existed. `detach` keeps its pages, for a caller that gives it another name.
     cdef bint delete(self, Key key) except -1
     cdef int detach(self, Key key) except -1

@@ -12,7 +12,7 @@ from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.connection.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.declared_slot cimport declared_slot
-from fastkv._core.redis.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.slices cimport borrow, empty, is_option, nothing
 from fastkv._core.redis.workspace cimport Value, id_of
 from fastkv._core.state.shards.slots cimport NO_SLOT, UNCHECKED, hash_slot, join_slots
 
@@ -63,6 +63,16 @@ cdef inline Key internal(Context c, Key key) noexcept:
 cdef inline Value with_data(Value value):
     if value is not None:
         value.data = key_bytes(value.stored)
+    return value
+
+
+cdef inline Value count_read(Context c, Key key, Value value):
+    c.shared.activity.hits += value is not None
+    c.shared.activity.misses += value is None
+    if c.workspace.table.read_keys is not None and key.nbytes:
+        c.workspace.table.read_keys.add(internal(c, key))
+    if c.footprint is not None:
+        c.footprint.add_read(c.db, key_bytes(key))
     return value
 
 
@@ -167,14 +177,11 @@ cdef class Context:
 
     cdef Value inspect(self, Key key):
         cdef Value value = self.workspace.find(self.authorize(key, self.access)) if key.nbytes else None
-        if self.counts_reads:
-            self.shared.activity.hits += value is not None
-            self.shared.activity.misses += value is None
-            if self.workspace.table.read_keys is not None and key.nbytes:
-                self.workspace.table.read_keys.add(internal(self, key))
-            if self.footprint is not None:
-                self.footprint.add_read(self.db, key_bytes(key))
-        return value
+        return count_read(self, key, value) if self.counts_reads else value
+
+    cdef Value locate(self, Key key):
+        cdef Value value = self.workspace.locate(self.authorize(key, self.access)) if key.nbytes else None
+        return count_read(self, key, value) if self.counts_reads else value
 
     cdef Value inspect_typed(self, Key key, uint8_t key_type):
         cdef Value value = self.inspect(key)
@@ -207,6 +214,11 @@ cdef class Context:
         key = self.writable(key)
         check_value(self, key_type, data)
         return self.workspace.set(key, key_type, data, lease, True)
+
+    cdef int set_lease(self, Key key, Value value, uint64_t lease) except -1:
+        if self.workspace.should_edit(value, 0):
+            return self.workspace.edit(self.writable(key), value, 0, empty(), lease)
+        return self.update(key, value.key_type, value.stored, lease)
 
     cdef bint delete(self, Key key) except -1:
         cdef Value old = self.workspace.find(self.writable(key)) if key.nbytes else None

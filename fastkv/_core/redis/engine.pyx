@@ -337,7 +337,7 @@ cdef class Engine:
             if workspace.table.slots is not None and not workspace.table.slots.has(hash_slot(key)):
                 return False        # its new shard may have changed it
             key = to_internal(watch.at[8], key.at, key.nbytes, &self.context.key_buffer)
-            value = workspace.find(key)
+            value = workspace.locate(key)
             change = workspace.changes.find(key)
             if change != NULL and workspace.changes.is_in_flight(change):
                 raise NeedsDrain()  # its revision is not known, and a follower may have applied it before the WATCH

@@ -7,6 +7,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.redis.changes cimport Change, Changes
+from fastkv._core.redis.partial_strings cimport PartialStrings
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.unix_time cimport shift_time
 
@@ -18,6 +19,7 @@ cdef class Value:
     cdef bytes data                 # a copy of it, if that was requested
     cdef uint64_t lease             # the lease field: 0, a lease ID, or TTL_FLAG with the deadline
     cdef uint64_t revision          # of the last change; the highest number if that is not applied yet
+    cdef uint64_t partial_id        # if not 0, `stored` has only a length; see `Workspace.locate`
     cdef uint8_t key_type
 
 
@@ -77,6 +79,7 @@ cdef class Workspace(Pages):
     cdef OnExpired on_expired
     cdef InFlight in_flight
     cdef Changes changes
+    cdef PartialStrings strings
     cdef Py_ssize_t held_bytes      # the size of the entry's changes, events and messages
     cdef dict read_revisions        # None, or the revision of each key that was read from the table; 0 if missing
     cdef dict awaited               # the keys for which commands are blocked
@@ -100,11 +103,20 @@ cdef class Workspace(Pages):
 
     # Return what a key holds, or None. Raises NeedsDrain if that depends on the outcome of an entry in flight.
     cdef Value find(self, Key key)
+    # The same at a cost that does not depend on a string's length. Read its bytes with `read_part`.
+    cdef Value locate(self, Key key)
+    # Return a part of the string that was just located, valid until the workspace is used again.
+    cdef Key read_part(self, Key key, Value value, Py_ssize_t offset, Py_ssize_t nbytes) except *
+    # Return whether `edit` is the better way to change this many bytes of what a key holds.
+    cdef bint should_edit(self, Value value, Py_ssize_t nbytes) noexcept
+    # Overwrite a part of a located string, padding it with zero bytes. `data` must not be borrowed from the workspace.
+    cdef int edit(self, Key key, Value value, Py_ssize_t offset, Key data, uint64_t lease) except -1
     # Raise NeedsDrain if any entry is in flight. Call it before reading a range or a counter of the table.
     cdef int require_applied(self) except -1
     cdef bint is_expired(self, uint64_t lease) noexcept
     cdef int on_expired_key(self, Key key, Value value) except -1
-    # Return the value and type that a key had before a change. It has no address if it is missing or only on disk.
+    # Return the value and type that a key had before a change. It is empty if it is missing or only on disk, and
+    # has no address then, or if it is PARTIAL.
     cdef Key value_before(self, const Change* change, uint8_t* key_type) except *
     # Set a key that `find` has read, or delete it if `data` has no address.
     cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1

@@ -9,6 +9,7 @@ that `effects.pyx` checks again, and a violation fails only its request.
 """
 
 cimport cython
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport INT32_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
@@ -22,9 +23,12 @@ from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory, rewritten_bytes
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
 from fastkv._core.redis.changes cimport (
-    Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change, prefetch_ahead,
+    BLOCK, Change, Changes, DELETED, EDITED, PARTIAL, Partial, UNKNOWN, WRITTEN, contents_of, data_of, key_of,
+    new_change, partial_of, prefetch_ahead,
 )
+from fastkv._core.redis.partial_strings cimport PartialStrings
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
+from fastkv._core.state.changes.edits cimport EDITS_MIN_VERSION
 from fastkv._core.state.changes.key_events cimport EVENT_EXPIRED, EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.state.effects cimport (
     EFFECTS_HEADER_BYTES, EFFECT_DELETE, EFFECT_EVENT, EFFECT_EXPIRE, EFFECT_PUBLISH, EFFECT_WRITE, ENDS_REVISION,
@@ -34,6 +38,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.prefetch cimport prefetch_span
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
 from fastkv._core.state.patch cimport write_patch
+from fastkv._core.state.string_editor cimport LONG_STRING_BYTES
 
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain, over_limit
@@ -51,6 +56,7 @@ cdef enum:
     BYTES_PER_WORK = 512
     FROZEN_MISS_WORK = 50           # a long read searches its view of the store for a missing key, in Python
     MIN_PATCHED_BYTES = 64
+    MAX_EDITED_SHARE = 16           # to change more of a string than this fraction, it is faster to copy all of it
     MAX_PREPARED_BYTES = 1 << 19
     OVERHEAD_BYTES = 32             # counted for each change, event and message
     TABLE_WORK = 163                # one unit of work in the table's units: a ten-thousandth of WORK_PER_MS
@@ -137,10 +143,29 @@ cdef class Workspace(Pages):
         self.changes, self.awaited, self.ready = Changes(), {}, []
         self.effects, self.events, self.messages = WriteBuffer(), WriteBuffer(), WriteBuffer()
         self.page_effects = WriteBuffer()
+        self.strings = PartialStrings(self.changes, table)
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
     cdef Value find(self, Key key):
+        cdef Value value = self.locate(key)
+        if value is not None:
+            self.work += value.stored.nbytes // BYTES_PER_WORK      # even to replace a record, each node hashes it
+            if value.partial_id:
+                value.stored = self.read_part(key, value, 0, value.stored.nbytes)
+                value.data, value.partial_id = self.borrowed, 0
+        return value
+
+    cdef Key read_part(self, Key key, Value value, Py_ssize_t offset, Py_ssize_t nbytes) except *:
+        invariant(0 <= offset <= offset + nbytes <= value.stored.nbytes, "a part is beyond its string")
+        if not value.partial_id:
+            return Key(value.stored.at + offset, nbytes)
+        cdef bytes part = PyBytes_FromStringAndSize(NULL, nbytes)
+        self.strings.read(key, value.partial_id, offset, part, nbytes)
+        self.borrowed = part
+        return borrow(part)
+
+    cdef Value locate(self, Key key):
         self.spend(2)
         cdef Change* change = self.changes.find(key)
         cdef Value value = find_applied(self, key) if change == NULL else value_of(change)
@@ -148,7 +173,6 @@ cdef class Workspace(Pages):
             if self.on_expired != DELETE_EXPIRED and self.table.fiber is not None:
                 self.work += FROZEN_MISS_WORK
             return None
-        self.work += value.stored.nbytes // BYTES_PER_WORK      # even to replace a record, each node hashes it
         if not value.lease or change != NULL and not self.changes.is_in_flight(change):
             return value
         if self.in_flight == OTHER_ENTRIES and not value.lease & TTL_FLAG:
@@ -209,7 +233,7 @@ cdef class Workspace(Pages):
         if change.older != NULL:
             invariant(change.older.kind != UNKNOWN, "a key was edited while another API's change of it is in flight")
             key_type[0] = change.older.key_type
-            return nothing() if change.older.kind == DELETED else data_of(change.older)
+            return nothing() if change.older.kind == DELETED else contents_of(change.older)
         try:
             if not self.table.find_record(key_of(change).at, change.key_len, &record.at, &record.nbytes):
                 return nothing()
@@ -233,12 +257,14 @@ cdef class Workspace(Pages):
         cdef int64_t nbytes = self.held_bytes - self.request_bytes + reply_bytes
         cdef int64_t keys = self.changes.count - self.request_keys
         cdef int64_t disk_bytes = rewritten_bytes(keys, self.table.store_bytes())
+        cdef int64_t edited_bytes = self.strings.request_bytes if self.limits.version >= EDITS_MIN_VERSION else 0
         if 0 < self.table.disk_room_bytes < disk_bytes:
             raise over_limit(Limit.DISK_SPACE, disk_bytes, self.table.disk_room_bytes)
         self.check(Limit.ENTRY_SIZE, nbytes)
         return self.check(
             Limit.REQUEST_MEMORY,
-            change_memory(keys, nbytes) + dirty_memory(&self.limits, keys, self.table.store_bytes()))
+            change_memory(keys, nbytes) + dirty_memory(&self.limits, keys, self.table.store_bytes())
+            + 2 * edited_bytes)     # in the memtable, and in its checkpoint
 
     cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1:
         invariant(0 < key.nbytes < KEY_BUFFER_BYTES and not is_private(key.at, key.nbytes), "invalid key in a change")
@@ -249,6 +275,25 @@ cdef class Workspace(Pages):
         change.key_type, change.lease = key_type, lease
         self.uses_time |= lease != 0
         return self.add(change)
+
+    cdef bint should_edit(self, Value value, Py_ssize_t nbytes) noexcept:
+        if value is None or value.key_type or value.stored.nbytes < LONG_STRING_BYTES:
+            return False
+        return self.limits.is_agreed and nbytes <= value.stored.nbytes // MAX_EDITED_SHARE
+
+    cdef int edit(self, Key key, Value value, Py_ssize_t offset, Key data, uint64_t lease) except -1:
+        invariant(not lease or lease & TTL_FLAG or self.table.leases.find(lease) != NULL, "unknown lease in a change")
+        cdef Partial string = Partial(0, value.stored.nbytes)
+        cdef Py_ssize_t earlier_bytes = self.strings.request_bytes
+        self.held_bytes += self.strings.edit(key, offset, data, &string)
+        if self.limits.version < EDITS_MIN_VERSION:     # each node then applies the request as a whole write
+            self.held_bytes += self.strings.request_bytes - earlier_bytes
+        self.work += data.nbytes // BYTES_PER_WORK
+        cdef Change* change = new_change(PARTIAL, key, Key(<const uint8_t*>&string, sizeof(Partial)), empty())
+        change.lease = lease
+        self.uses_time |= lease != 0
+        self.add(change)
+        return self.check_size(0)
 
     cdef bint vacate(self, Key key, uint64_t kept_id) except -1:
         cdef bint is_blind = self.read_revisions is not None and key_bytes(key) not in self.read_revisions
@@ -328,6 +373,8 @@ cdef class Workspace(Pages):
         self.page_effects.clear()
         self.effects.clear()
         self.effects.extend(EFFECTS_HEADER_BYTES)
+        if self.strings.entry_bytes:
+            self.strings.begin_entry()
         self.limits = self.table.limits
         self.held_bytes = self.work = self.charged_work = self.uses_time = 0
         return 0
@@ -336,6 +383,8 @@ cdef class Workspace(Pages):
         self.request_bytes = self.command_bytes = self.held_bytes
         self.command_events, self.request_keys, self.began_s, self.timed_from_s = 0, self.changes.count, 0, 0
         self.next_check = self.work + min(<Py_ssize_t>CHECK_INTERVAL, self.table.slice_work // TABLE_WORK)
+        if self.strings.request_bytes:
+            self.strings.begin_request()
         self.charge()
         self.table.begin_slice()
 
@@ -421,6 +470,12 @@ cdef class Workspace(Pages):
         cdef uint8_t old_type = 0
         cdef Py_ssize_t offset
         effect.key_type, effect.lease = change.key_type, change.lease
+        if change.kind == PARTIAL:
+            offset = begin_effect(out, &effect)
+            if self.strings.encode(out, key_of(change), partial_of(change)):
+                out.data[offset + 1] |= IS_PATCH
+            end_effect(out, offset)
+            return offset
         if change.kind == EDITED and new.nbytes >= MIN_PATCHED_BYTES:
             old = self.value_before(change, &old_type)
         if old.at == NULL:
@@ -442,7 +497,7 @@ cdef class Workspace(Pages):
             change = self.changes.of_entry()[i]
             if change.effect_len:
                 self.effects.put(self.page_effects.data + change.effect_at, change.effect_len)
-            elif not is_user_key(change):
+            elif not is_user_key(change) and change.kind != BLOCK:
                 self.log_change(self.effects, change, 0)
                 self.table.spend(change.data_len)
         self.charge()
@@ -457,7 +512,7 @@ cdef inline int prepare_effect(Workspace workspace, Change* change) except -1:
     """Encode a page's first change in the entry, while both versions are in the CPU's cache. It is usually the last."""
     cdef WriteBuffer out = workspace.page_effects
     cdef bint is_first = change.older == NULL or workspace.changes.is_in_flight(change.older)
-    if is_first and change.data_len < SMALL_REQUEST_BYTES and out.length < MAX_PREPARED_BYTES:
+    if is_first and change.kind != BLOCK and change.data_len < SMALL_REQUEST_BYTES and out.length < MAX_PREPARED_BYTES:
         change.effect_at = <uint32_t>workspace.log_change(out, change, 0)
         change.effect_len = <uint16_t>(out.length - change.effect_at)
     return 0
@@ -469,7 +524,9 @@ cdef inline Value value_of(const Change* change):
     if change.kind == DELETED:
         return None
     cdef Value value = Value.__new__(Value)
-    value.stored, value.key_type = data_of(change), change.key_type
+    value.stored, value.key_type = contents_of(change), change.key_type
+    if change.kind == PARTIAL:
+        value.partial_id = partial_of(change).id
     value.lease, value.revision = change.lease, UINT64_MAX
     return value
 

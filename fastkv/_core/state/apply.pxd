@@ -43,7 +43,7 @@ cdef class Table(Keyspace):
     cdef readonly EffectsReader effects   # applies ENTRY_EFFECTS, and keeps their replies and messages
     cdef public uint64_t applied_index    # set by the owner, and reported with a stale read
     cdef readonly uint64_t expired_count  # keys expired since this object was created
-    cdef uint64_t hash_before             # the state hash before the current call of `apply`
+    cdef uint64_t hash_before             # the state hash before the current call of `apply`; 0 if unknown
 
     cdef int load_usage(self) except -1
     # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.
@@ -70,4 +70,4 @@ cdef class Table(Keyspace):
     cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms, uint64_t outage_ms) except -1
     cdef int remove_lease(self, Lease* lease, Cause cause) except -1
     cdef const uint8_t* number_payload(self, uint64_t number) except NULL
-    cdef uint64_t hash_now(self) noexcept nogil
+    cdef uint64_t hash_now(self) except? 0

@@ -48,6 +48,7 @@ from fastkv._core.state.shards.command_slots cimport is_served
 from fastkv._core.state.shards.shard_state cimport COPY_HEADER_BYTES
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
 from fastkv._core.state.store.store_lookup cimport StoreLookup
+from fastkv._core.state.string_editor cimport StringEditor
 from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
 from fastkv._core.state.views.read_view cimport TableView
 
@@ -137,6 +138,7 @@ cdef class Table(Keyspace):
         if self.views:
             raise AssertionError(f"cannot restart the table: {len(self.views)} views are open")
         self.active = Memtable()
+        self.effects.editor = StringEditor()
         self.flushing = None
         self.cache = RecordCache(self.cache_bytes)
         self.borrowed = None
@@ -208,7 +210,7 @@ cdef class Table(Keyspace):
             return Status.FUTURE_REVISION, self.revision, b""
         if revision < self.history.compacted:
             return Status.COMPACTED, self.history.compacted, b""
-        if (replaced := self.history.record_at(key, revision)) is not None:
+        if (replaced := self.history.record_at(key, revision, self.get)) is not None:
             return replaced
         if (record := self.get(key)) is None:
             return Status.KEY_NOT_FOUND, revision, b""
@@ -252,7 +254,8 @@ cdef class Table(Keyspace):
         if not 0 <= start <= stop <= batch.count:
             raise IndexError(f"entries {start} to {stop} are out of range for a batch of {batch.count}")
         batch.index_entries()
-        self.blocking, self.hash_before = blocking, self.hash_now()
+        self.blocking = blocking
+        self.hash_before = 0 if self.effects.editor.undigested_bytes else self.hash_now()
         try:
             for i in range(start, stop):
                 if not (i - start) % PREFETCH_BATCH:
@@ -262,7 +265,7 @@ cdef class Table(Keyspace):
                 self.changed_keys = self.written_bytes = self.replaced_bytes = 0
                 self.begin_slice()
                 self.apply_entry(at[4], at + ENTRY_HEADER_BYTES, load_u32(at), index, &result)
-                if not index % FINEST_STEP:
+                if not index % FINEST_STEP and self.effects.editor.may_digest_at(index):
                     self.points.record(index, self.hash_now())
                 index += 1
                 if results is not None:
@@ -593,14 +596,19 @@ cdef class Table(Keyspace):
         self.payload.put_u64(number)
         return self.payload.data
 
-    cdef uint64_t hash_now(self) noexcept nogil:
+    cdef uint64_t hash_now(self) except? 0:
+        if self.effects.editor.undigested_bytes:
+            self.effects.editor.update_digests(self)
         return (
             self.data_hash + self.sessions.digest + self.idempotency_keys.digest + self.leases.digest + self.auth.digest
             + self.deletions.digest + self.key_counts.digest + self.compaction.digest + self.shard.digest)
 
     @property
     def state_hash(self):
-        """The sum of the digests of everything in the state, modulo 2^64, without the entries of a paused call."""
+        """The sum of the digests of everything in the state, modulo 2^64, without the entries of a paused call.
+
+        It is 0 during such a call if long strings had been edited. Otherwise this digests them.
+        """
         return self.hash_before if self.is_applying else self.hash_now()
 
     @property
@@ -634,6 +642,7 @@ cdef class Table(Keyspace):
         if self.flushing is not None and not self.is_stored:
             raise AssertionError("a checkpoint is already in progress")
         self.warm_cache(NO_LIMIT)
+        self.effects.editor.update_digests(self)
         self.flushing, self.is_stored = self.active, False
         self.active = Memtable()
         return self.flushing

@@ -7,6 +7,7 @@ from fastkv._core.cursor cimport Cursor
 from fastkv._core.internal_key cimport Key
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport Slot
+from fastkv._core.state.string_editor cimport StringEditor
 
 
 cdef enum:
@@ -50,6 +51,7 @@ cdef class EffectsReader:
     cdef public list outcomes       # the outcomes of each applied entry, as bytes
     cdef public list messages       # (channel, message) of each EFFECT_PUBLISH
     cdef public list footprints     # (revision, data) of each footprint; None unless a client tracks keys
+    cdef StringEditor editor
     cdef WriteBuffer patched
     cdef WriteBuffer slots          # for each effect on a record: its slot in the active memtable, MISSING or NULL
 

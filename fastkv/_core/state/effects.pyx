@@ -34,6 +34,7 @@ from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Record, Slot, re
 from fastkv._core.state.memory.prefetch cimport prefetch, prefetch_span
 from fastkv._core.state.pages cimport HEAD_BYTES, PAGE_KEY_BYTES, collection_id, is_private, store_page_key
 from fastkv._core.state.patch cimport apply_patch
+from fastkv._core.state.string_editor cimport LONG_STRING_BYTES
 
 cdef enum:
     PREFETCHED_BYTES = 1024         # ahead in the entry
@@ -259,6 +260,9 @@ cdef class EffectsReader:
             return Status.OK
         change.value, change.value_len, change.more_len = effect.data, effect.data_len, 0
         if effect.flags & IS_PATCH:
+            if old.nbytes > LONG_STRING_BYTES and not private and not effect.key_type and self.editor.try_edit(
+                    keys, effect.key, Key(effect.data, effect.data_len), &old, effect.lease):
+                return Status.OK
             self.patched.clear()
             if old.record == NULL or not apply_patch(
                     self.patched, old.record + RECORD_HEADER_BYTES, old.nbytes - RECORD_HEADER_BYTES,

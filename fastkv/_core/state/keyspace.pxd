@@ -107,6 +107,15 @@ cdef class Keyspace:
     cdef inline bint can_wait(self) noexcept:
         return self.fiber is not None or self.may_restart
 
+    # Attach a key to its new lease field. Either field may be 0.
+    cdef inline int move_lease(self, Key key, uint64_t old_lease, uint64_t lease) except -1:
+        if old_lease != lease:
+            if old_lease:
+                self.leases.detach(key.at, key.nbytes)
+            if lease:
+                self.leases.attach(key.at, key.nbytes, lease)
+        return 0
+
     cdef int pause(self) except -1
     # Raise WouldBlock for a cold key or `Span`, or if `blocking`, pause until it has been fetched.
     cdef int wait_for(self, wanted) except -1

@@ -489,12 +489,7 @@ cdef class Keyspace:
         self.usage.add(key.at, key.nbytes, data, nbytes, 1)
         record.digest = digest_record(key.at, key.nbytes, data, nbytes)
         self.data_hash += record.digest - old.digest
-        if old_lease != lease:
-            if old_lease:
-                self.leases.detach(key.at, key.nbytes)
-            if lease:
-                self.leases.attach(key.at, key.nbytes, lease)
-        return 0
+        return self.move_lease(key, old_lease, lease)
 
     # -- the private key space -----------------------------------------------------------------------------------------
 
@@ -574,7 +569,10 @@ cdef class Keyspace:
         cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(key)
         old.slot = self.active.find_slot(at, PyBytes_GET_SIZE(key))
         old.record, old.nbytes = record.at, record.nbytes
-        old.digest = digest_record(at, PyBytes_GET_SIZE(key), old.record, old.nbytes)
+        if old.slot != NULL and old.slot.newest != NULL:
+            old.digest = old.slot.newest.digest     # it may be outdated, but it is what the state hash contains
+        else:
+            old.digest = digest_record(at, PyBytes_GET_SIZE(key), old.record, old.nbytes)
         return self.erase(at, PyBytes_GET_SIZE(key), &old, cause)
 
     cdef int rollback(self) except -1:

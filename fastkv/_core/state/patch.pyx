@@ -9,7 +9,7 @@ removal, in linear time. Without the first step, similar items would match in sh
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp
+from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, store_u32
@@ -62,14 +62,27 @@ cdef inline bint has_block(const uint8_t* old, Py_ssize_t old_len, Py_ssize_t of
     return 0 <= offset <= old_len - BLOCK_BYTES and not memcmp(old + offset, new, BLOCK_BYTES)
 
 
-cdef int write_segment(
+cdef uint8_t* add_segment(WriteBuffer out, Py_ssize_t literal_len, Py_ssize_t copy_at, Py_ssize_t copy_len) except NULL:
+    cdef uint8_t* at = out.extend(SEGMENT_BYTES + literal_len)
+    store_u32(at, <uint32_t>literal_len)
+    store_u32(at + 4, <uint32_t>copy_at)
+    store_u32(at + 8, <uint32_t>copy_len)
+    return at + SEGMENT_BYTES
+
+
+cdef bint read_segment(Cursor* cursor, Py_ssize_t old_len, Segment* out) noexcept nogil:
+    cdef const uint8_t* at = NULL
+    if read_span(cursor, SEGMENT_BYTES, &at) < 0:
+        return False
+    out.literal_len, out.copy_at, out.copy_len = load_u32(at), load_u32(at + 4), load_u32(at + 8)
+    return read_span(cursor, out.literal_len, &out.literal) >= 0 and out.copy_at + out.copy_len <= old_len
+
+
+cdef inline int write_segment(
     WriteBuffer out, const uint8_t* literal, Py_ssize_t literal_len, Py_ssize_t offset, Py_ssize_t length,
 ) except -1:
-    cdef uint8_t* at = out.extend(SEGMENT_BYTES)
-    store_u32(at, <uint32_t>literal_len)
-    store_u32(at + 4, <uint32_t>offset)
-    store_u32(at + 8, <uint32_t>length)
-    return out.put(literal, literal_len)
+    memcpy(add_segment(out, literal_len, offset, length), literal, literal_len)
+    return 0
 
 
 cdef int write_patch(
@@ -99,17 +112,14 @@ cdef bint apply_patch(
     WriteBuffer out, const uint8_t* old, Py_ssize_t old_len, const uint8_t* patch, Py_ssize_t patch_len,
 ) except -1:
     cdef Cursor cursor
-    cdef const uint8_t* segment = NULL
-    cdef const uint8_t* literal = NULL
+    cdef Segment segment
     cursor_init(&cursor, patch, patch_len)
     out.extend(0)                   # so that an empty value has an address
     while cursor_left(&cursor):
-        if read_span(&cursor, SEGMENT_BYTES, &segment) < 0 or read_span(&cursor, load_u32(segment), &literal) < 0:
+        if not read_segment(&cursor, old_len, &segment):
             return False
-        if <Py_ssize_t>load_u32(segment + 4) + load_u32(segment + 8) > old_len:
-            return False
-        out.put(literal, load_u32(segment))
-        out.put(old + load_u32(segment + 4), load_u32(segment + 8))
+        out.put(segment.literal, segment.literal_len)
+        out.put(old + segment.copy_at, segment.copy_len)
     return True
 
 

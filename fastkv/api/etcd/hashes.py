@@ -22,7 +22,7 @@ def handlers(context: Context) -> dict[str, Handler]:
         if not call.caller.has_permission("status"):
             call.finish(*errors.PERMISSION_DENIED)
             return
-        digest = context.service.status().state_hash & 0xFFFF_FFFF
+        digest = context.service.state_hash & 0xFFFF_FFFF
         call.respond(pb.HashResponse(header=context.header(), hash=digest).SerializeToString())
 
     def hash_keys(call: Call, request: Any) -> None:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from fastkv._core.codes import Status
 from fastkv._core.internal_key import internal_key, internal_range, split_key
 from fastkv._core.marks import mark
+from fastkv._core.state.changes.edited_values import EditedValues
 from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.changes.watch_index import WatchGroup, WatchIndex
 from fastkv._core.state.shards.slots import Slots, moved_message
@@ -41,6 +42,8 @@ MAX_QUEUED_BYTES = 32 << 20
 """Above this size, the queue is drained regardless of the limit per iteration."""
 MAX_COLLECTED_BYTES = 64 << 20
 """The events that one iteration encodes for all groups together."""
+EDITED_VALUES_BYTES = 16 << 20
+"""The edited strings that a watch keeps while it catches up, because the history has only their differences."""
 PROGRESS_TURNS = 40
 """Watches get their progress notifications in this many turns, so that events never wait behind all of them."""
 
@@ -105,6 +108,10 @@ class Watch:
     """Its turn for progress notifications, or -1 if it gets none."""
     allowance_bytes: int = 0
     """The unread bytes of one notification that exceeded the limit by itself. They do not count against the limit."""
+    values: EditedValues | None = None
+    """Set while it catches up."""
+    is_loading: bool = False
+    """Whether it waits for the history's files to supply `values.missing`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -254,7 +261,8 @@ class WatchRegistry:
             self._catch_up_all()
 
     def _queue_events(self, revision: int) -> None:
-        groups = self._index.collect(self._machine.table.history, self._synced_revision, MAX_COLLECTED_BYTES)
+        values = EditedValues(self._machine.history.find_in_memory)
+        groups = self._index.collect(self._machine.table.history, self._synced_revision, MAX_COLLECTED_BYTES, values)
         if any(group.stopped_at for group in groups):
             self._dissolve([group for group in groups if group.stopped_at])
         for group in groups:
@@ -329,6 +337,8 @@ class WatchRegistry:
         chunks, history = CATCH_UP_CHUNKS_PER_ITERATION, self._machine.history
         for watch in list(self._catching_up):
             while watch in self._catching_up and watch.unread() <= CATCH_UP_CHUNK_BYTES:  # let the client drain first
+                if watch.is_loading:
+                    break
                 if chunks <= 0:
                     self.has_backlog = True
                     return
@@ -346,17 +356,38 @@ class WatchRegistry:
     def _catch_up(self, watch: Watch, changes: ChangeRun) -> int:
         """Deliver the next chunk of history. Return how many chunks that counts as."""
         past = watch.watch_filter.new_group()
-        revision = past.catch_up(changes.history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
+        values = watch.values = watch.values or EditedValues(self._machine.history.find_in_memory)
+        revision = past.catch_up(changes.history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES, values)
         if revision == watch.delivered_revision and not past.stopped_at:        # the remaining revisions have no events
             revision = changes.last
         if events := self._take_events(past):
             self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
         else:
             watch.delivered_revision = revision
-        if past.stopped_at:     # the history has omitted a previous value that the watch wants
+        if not past.stopped_at:
+            values.trim(EDITED_VALUES_BYTES)
+            return 1 + len(events) // (2 * CATCH_UP_CHUNK_BYTES)
+        if values.missing is not None and past.stopped_at <= self._machine.table.history.compacted:
+            self._load_value(watch, values, values.missing, past.stopped_at - 1)
+        else:                   # the history has omitted a value that the watch needs
             self._terminate(watch, Status.COMPACTED, past.stopped_at)
-            return CATCH_UP_CHUNKS_PER_ITERATION
-        return 1 + len(events) // (2 * CATCH_UP_CHUNK_BYTES)
+        return CATCH_UP_CHUNKS_PER_ITERATION
+
+    def _load_value(self, watch: Watch, values: EditedValues, key: bytes, revision: int) -> None:
+        """Pause a watch until the files have supplied the record that a key had before it was edited."""
+
+        def loaded(result: tuple[int, int, bytes]) -> None:
+            status, oldest, record = result
+            watch.is_loading, self.has_backlog = False, True
+            if status == Status.OK:
+                values.supply(record)
+            elif status == Status.COMPACTED:
+                self._terminate(watch, status, oldest)
+            else:
+                self._terminate(watch)
+
+        watch.is_loading = True
+        self._machine.history.find(key, revision, lambda later: loaded((Status.COMPACTED, later, b"")), loaded)
 
     def _join(self, watch: Watch) -> None:
         group = self._groups.get(watch.watch_filter)
@@ -365,6 +396,7 @@ class WatchRegistry:
             group.watches = {}
             self._index.add(group)
         group.watches[watch] = None
+        watch.values = None
         self._mergeable.pop(group, None)
 
     def tick(self, passed: int = 1, *, has_leader: bool = True) -> None:

@@ -78,7 +78,8 @@ class Standby:
         self._source_index = entries.applied_index
         if entries.entry_count:
             await self._local.copy(EntryBatch(entries.data, entries.entry_count), position + 1)
-        if self._local.table.shard.position == entries.applied_index and shard.state_hash is not None:
+        is_comparable = self._local.table.shard.position == entries.applied_index and entries.state_hash != 0
+        if is_comparable and shard.state_hash is not None:
             if shard.state_hash == entries.state_hash:
                 self._matched_at = began_at
             else:

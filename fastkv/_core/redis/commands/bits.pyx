@@ -1,18 +1,19 @@
 """Strings as arrays of bits. Bit 0 is the most significant bit of the first byte."""
 
 from libc.stdint cimport int64_t, uint64_t, uint8_t
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.commands.strings cimport REDIS_VALUE_BYTES, clamp_span, padded_copy, text_of, update
+from fastkv._core.redis.commands.strings cimport (
+    REDIS_VALUE_BYTES, clamp_span, open_string, padded_copy, read_part, text_of, write_part,
+)
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.slices cimport borrow, is_option, skip
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.slices cimport borrow, empty, is_option, skip
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
 
 from fastkv._core.redis.command_spec import Spec
@@ -25,6 +26,7 @@ cdef extern from *:
 
 cdef enum:
     BYTES_PER_WORK = 128
+    FIELD_BYTES = 9                 # that a field of 64 bits can reach into
 
 cdef enum Action:
     GET, SET, INCRBY
@@ -59,8 +61,8 @@ cdef int to_unit(Key text) except -1:
     raise ReplyError(SYNTAX)
 
 
-cdef inline bint bit_at(bytes data, int64_t offset) noexcept:
-    return offset >> 3 < len(data) and (<const uint8_t*>data)[offset >> 3] & 0x80 >> (offset & 7) != 0
+cdef inline bint bit_at(Key data, int64_t offset) noexcept:
+    return offset >> 3 < data.nbytes and data.at[offset >> 3] & 0x80 >> (offset & 7) != 0
 
 
 cdef inline void store_bit(uint8_t* data, int64_t offset, bint bit) noexcept:
@@ -72,42 +74,51 @@ cdef inline void store_bit(uint8_t* data, int64_t offset, bint bit) noexcept:
 
 cdef int getbit(Context c, Arguments arguments) except -1:
     cdef int64_t offset = to_offset(arguments[2])
-    return c.reply.integer(bit_at(text_of(c.get_typed(arguments.at(1), KeyType.TYPE_STRING)), offset))
+    open_string(c, arguments.at(1))
+    return c.reply.integer(bit_at(read_part(c, arguments.at(1), offset >> 3, 1), offset & 7))
 
 
 cdef int setbit(Context c, Arguments arguments) except -1:
     cdef int64_t offset = to_offset(arguments[2])
     if arguments[3] != b"0" and arguments[3] != b"1":
         raise ReplyError(b"ERR bit is not an integer or out of range")
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    cdef bytes data = text_of(value)
-    cdef bint bit = arguments[3] == b"1", previous = bit_at(data, offset)
-    if bit != previous or offset >> 3 >= len(data):     # an unchanged value must not notify watchers
-        data = padded_copy(c, data, (offset >> 3) + 1)
-        store_bit(data, offset, bit)
-        update(c, arguments.at(1), value, borrow(data), EVENT_SETBIT)
+    open_string(c, arguments.at(1))
+    cdef Key old = read_part(c, arguments.at(1), offset >> 3, 1)
+    cdef uint8_t byte = old.at[0] if old.nbytes else 0
+    cdef bint bit = arguments[3] == b"1", previous = bit_at(old, offset & 7)
+    if bit != previous or not old.nbytes:       # an unchanged value must not notify watchers
+        store_bit(&byte, offset & 7, bit)
+        write_part(c, arguments.at(1), offset >> 3, Key(&byte, 1))
+        c.notify(arguments.at(1), EVENT_SETBIT)
     return c.reply.integer(previous)
 
 
 # -- ranges of bits ----------------------------------------------------------------------------------------------------
 
-cdef int64_t count_bits(bytes data, int64_t start, int64_t stop) noexcept:
+cdef Key read_bits(Context c, Key key, int64_t start, int64_t stop) except *:
+    """Return the bytes that have the bits [start, stop)."""
+    cdef Py_ssize_t nbytes = ((stop + 7) >> 3) - (start >> 3)
+    c.workspace.spend(nbytes // BYTES_PER_WORK)
+    return read_part(c, key, start >> 3, nbytes)
+
+
+cdef int64_t count_bits(Key data, int64_t start, int64_t stop) noexcept:
     cdef int64_t count = 0
     while start < stop:
         if start & 7 or stop - start < 64:
             count += bit_at(data, start)
             start += 1
         else:
-            count += popcount(load_u64(<const uint8_t*>data + (start >> 3)))
+            count += popcount(load_u64(data.at + (start >> 3)))
             start += 64
     return count
 
 
-cdef int64_t find_bit(bytes data, int64_t start, int64_t stop, bint bit) noexcept:
+cdef int64_t find_bit(Key data, int64_t start, int64_t stop, bint bit) noexcept:
     """Return the first offset in [start, stop) that has this bit, or `stop`."""
     cdef uint64_t without = 0 if bit else ~(<uint64_t>0)
     while start < stop and bit_at(data, start) != bit:
-        if not start & 7 and stop - start >= 64 and load_u64(<const uint8_t*>data + (start >> 3)) == without:
+        if not start & 7 and stop - start >= 64 and load_u64(data.at + (start >> 3)) == without:
             start += 64
         else:
             start += 1
@@ -123,11 +134,11 @@ cdef int bitcount(Context c, Arguments arguments) except -1:
         start, stop = to_integer(arguments.at(2)), to_integer(arguments.at(3))
     if arguments.count == 5:
         unit = to_unit(arguments.at(4))
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    if value is None or stop < start < 0 or not clamp_span(&start, &stop, len(value.data) * 8 // unit):
+    cdef Py_ssize_t nbytes = open_string(c, arguments.at(1))
+    if nbytes < 0 or stop < start < 0 or not clamp_span(&start, &stop, nbytes * 8 // unit):
         return c.reply.integer(0)
-    c.workspace.spend(len(value.data) // BYTES_PER_WORK)
-    return c.reply.integer(count_bits(value.data, start * unit, stop * unit))
+    start, stop = start * unit, stop * unit
+    return c.reply.integer(count_bits(read_bits(c, arguments.at(1), start, stop), start & 7, stop - (start & ~7)))
 
 
 cdef int bitpos(Context c, Arguments arguments) except -1:
@@ -143,15 +154,16 @@ cdef int bitpos(Context c, Arguments arguments) except -1:
         unit = to_unit(arguments.at(5))
     if arguments.count > 4:
         stop = to_integer(arguments.at(4))
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    if value is None:
+    cdef Py_ssize_t nbytes = open_string(c, arguments.at(1))
+    if nbytes < 0:
         return c.reply.integer(-bit)
-    if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
+    if not clamp_span(&start, &stop, nbytes * 8 // unit):
         return c.reply.integer(-1)
-    c.workspace.spend(len(value.data) // BYTES_PER_WORK)
-    found = find_bit(value.data, start * unit, stop * unit, bit)
+    start, stop = start * unit, stop * unit
+    cdef int64_t first = start & ~7
+    found = first + find_bit(read_bits(c, arguments.at(1), start, stop), start - first, stop - first, bit)
     # Without an explicit end, the string counts as followed by zeros.
-    return c.reply.integer(found if found < stop * unit or (not bit and arguments.count <= 4) else -1)
+    return c.reply.integer(found if found < stop or (not bit and arguments.count <= 4) else -1)
 
 
 cdef void combine(bytes result, bytes source, Key operation) noexcept:
@@ -244,17 +256,22 @@ cdef int64_t wrapped(uint64_t bits, const Step* step) noexcept:
     return <int64_t>(bits << unused) >> unused if step.is_signed else <int64_t>(bits << unused >> unused)
 
 
-cdef int64_t load_field(bytes data, const Step* step) noexcept:
+cdef int64_t load_field(Key data, const Step* step) noexcept:
+    """Return a field, given the bytes from its first one on."""
     cdef uint64_t bits = 0
     cdef int i
     for i in range(step.width):
-        bits = bits << 1 | <uint64_t>bit_at(data, step.offset + i)
+        bits = bits << 1 | <uint64_t>bit_at(data, (step.offset & 7) + i)
     return wrapped(bits, step)
 
 
-cdef bint run_step(Context c, bytes data, const Step* step) except -1:
-    """Execute a subcommand on `data`, write its reply, and return whether it has changed anything."""
-    cdef int64_t new, old = load_field(data, step)
+cdef bint run_step(Context c, Key key, const Step* step) except -1:
+    """Execute a subcommand, write its reply, and return whether it has changed anything."""
+    cdef Key part = read_bits(c, key, step.offset, step.offset + step.width)
+    cdef uint8_t[FIELD_BYTES] data
+    memcpy(data, part.at, part.nbytes)
+    part.at = data
+    cdef int64_t new, old = load_field(part, step)
     cdef int64_t highest = <int64_t>((<uint64_t>1 << step.width - step.is_signed) - 1)
     cdef int64_t lowest = -highest - 1 if step.is_signed else 0
     cdef int128_t exact = <int128_t>old + step.operand
@@ -271,7 +288,8 @@ cdef bint run_step(Context c, bytes data, const Step* step) except -1:
     if new == old:
         return False
     for i in range(step.width):
-        store_bit(data, step.offset + i, new >> step.width - 1 - i & 1)
+        store_bit(data, (step.offset & 7) + i, new >> step.width - 1 - i & 1)
+    write_part(c, key, step.offset >> 3, part)
     return True
 
 
@@ -286,17 +304,15 @@ cdef int run_steps(Context c, Arguments arguments, bint may_write) except -1:
             written_bytes = max(written_bytes, (step.offset + step.width + 7) >> 3)
     if written_bytes and not may_write:
         raise ReplyError(b"ERR BITFIELD_RO only supports the GET subcommand")
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    cdef bytes data = text_of(value)
-    cdef bint changed = written_bytes > len(data)
-    if written_bytes:
-        data = padded_copy(c, data, written_bytes)
+    cdef bint changed = written_bytes > max(0, open_string(c, arguments.at(1)))
+    if changed:
+        write_part(c, arguments.at(1), written_bytes, empty())
     c.reply.array(count)
     at, step.overflow = 2, WRAP
     while next_step(arguments, &at, &step):
         c.workspace.spend(4)
-        changed |= run_step(c, data, &step)
-    return update(c, arguments.at(1), value, borrow(data), EVENT_SETBIT) if changed else 0
+        changed |= run_step(c, arguments.at(1), &step)
+    return c.notify(arguments.at(1), EVENT_SETBIT) if changed else 0
 
 
 cdef int bitfield(Context c, Arguments arguments) except -1:

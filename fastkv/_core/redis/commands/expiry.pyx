@@ -63,14 +63,14 @@ cdef int set_deadline(Context c, Key key, Value value, int64_t deadline_ms) exce
     if deadline_ms <= <int64_t>c.workspace.now_ms:
         c.delete(key)
         return c.notify(key, EVENT_DEL)
-    c.update(key, value.key_type, value.stored, lease_until(deadline_ms))
+    c.set_lease(key, value, lease_until(deadline_ms))
     return c.notify(key, EVENT_EXPIRE)
 
 
 cdef bint make_persistent(Context c, Key key, Value value) except -1:
     if not value.lease:
         return False
-    c.update(key, value.key_type, value.stored, 0)
+    c.set_lease(key, value, 0)
     c.notify(key, EVENT_PERSIST)
     return True
 
@@ -112,7 +112,7 @@ cdef bint is_allowed(int conditions, int64_t deadline_ms, int64_t current_ms) no
 cdef int expire_as(Context c, Arguments arguments, int form) except -1:
     cdef int conditions = to_conditions(arguments)
     cdef int64_t deadline_ms = deadline_for(c, to_integer(arguments.at(2)), form)
-    cdef Value value = c.inspect(arguments.at(1))
+    cdef Value value = c.locate(arguments.at(1))
     if value is None or not is_allowed(conditions, deadline_ms, deadline_of(value)):
         return c.reply.integer(0)
     set_deadline(c, arguments.at(1), value, deadline_ms)
@@ -136,7 +136,7 @@ cdef int pexpireat(Context c, Arguments arguments) except -1:
 
 
 cdef int persist(Context c, Arguments arguments) except -1:
-    cdef Value value = c.inspect(arguments.at(1))
+    cdef Value value = c.locate(arguments.at(1))
     return c.reply.integer(value is not None and make_persistent(c, arguments.at(1), value))
 
 
@@ -144,7 +144,7 @@ cdef int persist(Context c, Arguments arguments) except -1:
 
 cdef int report(Context c, Key key, int form) except -1:
     """Reply with a key's deadline: -2 if the key does not exist, and -1 if it has no deadline."""
-    cdef Value value = c.inspect(key)
+    cdef Value value = c.locate(key)
     cdef int64_t time_ms
     if value is None:
         return c.reply.integer(-2)

@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
 from fastkv._core.decimal cimport read_strict_decimal
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
 from fastkv._core.redis.collections.member_index cimport has_index
@@ -95,7 +95,9 @@ cdef bint fits_intset(Tree items) except -1:
 cdef bytes encoding_of(Context c, Key key, Value value):
     cdef bint has_field_ttls = first_field_deadline(value.key_type, value.stored) != 0
     if value.key_type == KeyType.TYPE_STRING:
-        return b"int" if is_integer(value.data) else b"embstr" if len(value.data) <= EMBEDDED_BYTES else b"raw"
+        if value.stored.nbytes > EMBEDDED_BYTES:
+            return b"raw"
+        return b"int" if is_integer(key_bytes(value.stored)) else b"embstr"
     cdef Tree items = open_collection(c, key, value.key_type).items
     if has_field_ttls:
         return b"listpackex"        # whatever its size, so that a client can find such hashes
@@ -128,7 +130,7 @@ cdef int describe(Context c, Arguments arguments) except -1:
         return other_subcommand(c, arguments)
     if arguments.count != 3:
         raise wrong_arity(b"object|" + subcommand)
-    cdef Value value = c.get(arguments.at(2))
+    cdef Value value = c.locate(arguments.at(2))
     if value is None:
         return c.reply.null()
     if subcommand == b"encoding":
@@ -161,10 +163,10 @@ cdef int memory(Context c, Arguments arguments) except -1:
         if samples < 0:
             raise ReplyError(SYNTAX)
     cdef bytes key = arguments[2]
-    cdef Value value = c.get(borrow(key))
+    cdef Value value = c.locate(borrow(key))
     if value is None:
         return c.reply.null()
-    nbytes = len(value.data)
+    nbytes = value.stored.nbytes
     if value.key_type:
         nbytes = estimate_bytes(open_collection(c, borrow(key), value.key_type).items, samples)
     if value.key_type == KeyType.TYPE_SORTED_SET and has_index(open_collection(c, borrow(key), value.key_type)):

@@ -52,19 +52,19 @@ cdef int delete(Context c, Arguments arguments) except -1:
 cdef int exists(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i, count = 0
     for i in range(1, arguments.count):
-        count += c.inspect(arguments.at(i)) is not None
+        count += c.locate(arguments.at(i)) is not None
     return c.reply.integer(count)
 
 
 cdef int type_of(Context c, Arguments arguments) except -1:
-    cdef Value value = c.inspect(arguments.at(1))
+    cdef Value value = c.locate(arguments.at(1))
     return c.reply.status(b"none" if value is None else type_name(value.key_type))
 
 
 cdef bint is_taken(Context c, Key target) except -1:
     """Return whether a destination exists. Like DEL, that needs only write permission."""
     c.access = KeyAccess.WRITES
-    return c.inspect(target) is not None
+    return c.locate(target) is not None
 
 
 cdef bint rename_key(Context c, Key source, Key target, bint replace) except -1:

@@ -16,6 +16,12 @@ cdef inline bytes text_of(Value value):
     return b"" if value is None else value.data
 
 
+# Return a string's length, or -1 if the key is missing. Call this before the next two, which cost only what they touch.
+cdef Py_ssize_t open_string(Context c, Key key) except -2
+# Return up to `nbytes` from an offset, valid until the workspace is used again.
+cdef Key read_part(Context c, Key key, Py_ssize_t offset, Py_ssize_t nbytes) except *
+# Overwrite a part, padding the string with zero bytes. It keeps its expiry, and is created if it is missing.
+cdef int write_part(Context c, Key key, Py_ssize_t offset, Key data) except -1
 # Return a copy of `data`, padded with zero bytes to at least `nbytes`. The caller may modify it until it is stored.
 cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes)
 # Store the successor of a string, which keeps its expiry. `old` may be None.

@@ -6,7 +6,7 @@ from libc.string cimport memcpy, memset
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.decimal cimport write_decimal
-from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport CommandGroup
@@ -15,7 +15,7 @@ from fastkv._core.redis.commands.expiry cimport (
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport format_long_double, to_integer, to_long_double, wrong_arity
-from fastkv._core.redis.slices cimport are_equal, borrow, is_option, nothing
+from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option, nothing
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (
     EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
@@ -24,7 +24,7 @@ from fastkv._core.state.changes.key_events cimport (
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.redis.command_spec import Spec
-from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, CountedKeys, KeyRange
 
 # The options of SET and its variants.
@@ -67,6 +67,39 @@ cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes):
 cdef int update(Context c, Key key, Value old, Key data, int event) except -1:
     c.update(key, KeyType.TYPE_STRING, data, 0 if old is None else old.lease)
     return c.notify(key, event)
+
+
+cdef Py_ssize_t open_string(Context c, Key key) except -2:
+    cdef Value value = c.locate(key)
+    if value is not None and value.key_type:
+        raise ReplyError(WRONG_TYPE)
+    return -1 if value is None else value.stored.nbytes
+
+
+cdef Key read_part(Context c, Key key, Py_ssize_t offset, Py_ssize_t nbytes) except *:
+    key = to_internal(c.db, key.at, key.nbytes, &c.key_buffer)
+    cdef Value value = c.workspace.locate(key) if key.nbytes else None
+    if value is None or offset >= value.stored.nbytes:
+        return empty()
+    return c.workspace.read_part(key, value, offset, min(nbytes, value.stored.nbytes - offset))
+
+
+cdef int write_part(Context c, Key key, Py_ssize_t offset, Key data) except -1:
+    key = c.writable(key)
+    cdef Value value = c.workspace.locate(key)
+    cdef Py_ssize_t old_length = 0 if value is None else value.stored.nbytes
+    cdef Py_ssize_t new_length = max(old_length, offset + data.nbytes)
+    cdef uint64_t lease = 0 if value is None else value.lease
+    c.check_length(new_length)
+    if c.workspace.should_edit(value, data.nbytes + max(0, offset - old_length)):
+        return c.workspace.edit(key, value, offset, data, lease)
+    cdef bytes copy = PyBytes_FromStringAndSize(NULL, new_length)
+    if old_length:
+        memcpy(<char*>copy, c.workspace.read_part(key, value, 0, old_length).at, old_length)
+    memset(<char*>copy + old_length, 0, new_length - old_length)
+    memcpy(<char*>copy + offset, data.at, data.nbytes)
+    c.workspace.spend(new_length >> 8)
+    return c.workspace.set(key, KeyType.TYPE_STRING, borrow(copy), lease, True)
 
 
 cdef bint clamp_span(int64_t* start, int64_t* stop, int64_t length) noexcept:
@@ -209,7 +242,7 @@ cdef inline int write_with(Context c, Key key, Key data, int flags, int64_t dead
 
 cdef inline bint may_write(Context c, Key key, const Options* options) except -1:
     """Return whether a key meets the conditions among the options."""
-    if options.flags & (NX | XX) and options.flags & (XX if c.inspect(key) is None else NX):
+    if options.flags & (NX | XX) and options.flags & (XX if c.locate(key) is None else NX):
         return False
     return not options.flags & COMPARES or satisfies(
         c, c.inspect_typed(key, KeyType.TYPE_STRING), options.flags, options.operand)
@@ -238,7 +271,7 @@ cdef int store(Context c, Arguments arguments) except -1:
 
 
 cdef int setnx(Context c, Arguments arguments) except -1:
-    if c.inspect(arguments.at(1)) is not None:
+    if c.locate(arguments.at(1)) is not None:
         return c.reply.integer(0)
     write(c, arguments.at(1), arguments.at(2), 0)
     return c.reply.integer(1)
@@ -306,7 +339,7 @@ cdef int msetnx(Context c, Arguments arguments) except -1:
     if not arguments.count % 2:
         raise wrong_arity(b"msetnx")
     for i in range(1, arguments.count, 2):
-        if c.inspect(arguments.at(i)) is not None:
+        if c.locate(arguments.at(i)) is not None:
             return c.reply.integer(0)
     write_pairs(c, arguments)
     return c.reply.integer(1)
@@ -334,39 +367,38 @@ cdef int msetex(Context c, Arguments arguments) except -1:
 # -- substrings --------------------------------------------------------------------------------------------------------
 
 cdef int length(Context c, Arguments arguments) except -1:
-    return c.reply.integer(len(text_of(c.get_typed(arguments.at(1), KeyType.TYPE_STRING))))
+    return c.reply.integer(max(0, open_string(c, arguments.at(1))))
 
 
 cdef int append(Context c, Arguments arguments) except -1:
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    cdef bytes data = text_of(value), more = arguments[2]
-    c.check_length(len(data) + len(more))
-    data += more
-    update(c, arguments.at(1), value, borrow(data), EVENT_APPEND)
-    return c.reply.integer(len(data))
+    cdef Py_ssize_t nbytes = max(0, open_string(c, arguments.at(1)))
+    write_part(c, arguments.at(1), nbytes, arguments.at(2))
+    c.notify(arguments.at(1), EVENT_APPEND)
+    return c.reply.integer(nbytes + arguments.at(2).nbytes)
 
 
 cdef int getrange(Context c, Arguments arguments) except -1:
     cdef int64_t start = to_integer(arguments.at(2)), stop = to_integer(arguments.at(3))
-    cdef bytes data = text_of(c.get_typed(arguments.at(1), KeyType.TYPE_STRING))
-    if stop < start < 0 or not clamp_span(&start, &stop, len(data)):
+    cdef Py_ssize_t nbytes = max(0, open_string(c, arguments.at(1)))
+    if stop < start < 0 or not clamp_span(&start, &stop, nbytes):
         return c.reply.bulk(b"")
-    return c.reply.bulk(data[start:stop])
+    c.workspace.spend((stop - start) >> 9)
+    return c.reply.string(read_part(c, arguments.at(1), start, stop - start))
 
 
 cdef int setrange(Context c, Arguments arguments) except -1:
     cdef int64_t offset = to_integer(arguments.at(2))
+    cdef Key part = arguments.at(3)
     if offset < 0:
         raise ReplyError(b"ERR offset is out of range")
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    cdef bytes data = text_of(value), part = arguments[3]
-    if part:
-        if offset > REDIS_VALUE_BYTES - len(part):
-            raise ReplyError(b"ERR string exceeds maximum allowed size (proto-max-bulk-len)")
-        data = padded_copy(c, data, offset + len(part))
-        memcpy(<char*>data + offset, <const char*>part, len(part))
-        update(c, arguments.at(1), value, borrow(data), EVENT_SETRANGE)
-    return c.reply.integer(len(data))
+    cdef Py_ssize_t nbytes = max(0, open_string(c, arguments.at(1)))
+    if not part.nbytes:
+        return c.reply.integer(nbytes)
+    if offset > REDIS_VALUE_BYTES - part.nbytes:
+        raise ReplyError(b"ERR string exceeds maximum allowed size (proto-max-bulk-len)")
+    write_part(c, arguments.at(1), offset, part)
+    c.notify(arguments.at(1), EVENT_SETRANGE)
+    return c.reply.integer(max(nbytes, offset + part.nbytes))
 
 
 # -- counters ----------------------------------------------------------------------------------------------------------

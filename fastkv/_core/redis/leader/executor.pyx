@@ -34,6 +34,7 @@ from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     ENTRY_WORK = 40_000             # about 4 ms; no further request joins an entry after this much
+    EDITED_MEMORY_SHARE = 8         # nor once the strings that it edits have this fraction of a request's memory
     FEW_KEYS = 100                  # the keys of a job that has waited for more leave the index in slices
     KEY_WORK = 6                    # to add a key to the index, or to remove it
 
@@ -273,6 +274,7 @@ cdef class Executor:
         cdef Py_ssize_t nbytes = self.workspace.held_bytes + self.workspace.effects.length + self.engine.reply.length
         return (
             self.workspace.work >= ENTRY_WORK or nbytes >= self.slice_bytes
+            or self.workspace.strings.entry_bytes >= self.workspace.limits.memory_bytes // EDITED_MEMORY_SHARE
             or self.workspace.table.pauses != self.pauses)
 
     cdef int advance(self, Job job) except -1:
@@ -369,7 +371,7 @@ cdef class Executor:
         """
         cdef Job job
         self.workspace.begin_request()
-        cdef Value value = self.workspace.find(borrow(key))
+        cdef Value value = self.workspace.locate(borrow(key))
         del self.workspace.ready[0]     # only now, because the key may have been on disk
         for job in self.workspace.awaited.get(key, ()):
             self.workspace.work += 1

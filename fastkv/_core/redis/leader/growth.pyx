@@ -14,7 +14,7 @@ from libc.string cimport memchr, memcpy, memset
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.internal_key cimport ESCAPE_BYTES, Key, db_of, to_user
-from fastkv._core.redis.changes cimport Change, DELETED, data_of, key_of
+from fastkv._core.redis.changes cimport Change, DELETED, contents_of, data_of, key_of
 from fastkv._core.redis.workspace cimport NO_ENTRIES, Workspace, id_of
 from fastkv._core.state.capacity.quotas cimport CLUSTER
 from fastkv._core.state.effects cimport Effect, read_effect
@@ -148,11 +148,11 @@ cdef class GrowthLimiter:
                 databases[count], self.growth[db], self.lasting_types[db] = db, 0, 0
                 count += 1
             old = workspace.value_before(change, &old_type)
-            if old.at != NULL:
+            if old.at != NULL or old.nbytes:
                 self.growth[db] -= size_of(workspace, key, old_type, old)
             if change.kind == DELETED:
                 continue
-            self.growth[db] += size_of(workspace, key, change.key_type, data_of(change))
+            self.growth[db] += size_of(workspace, key, change.key_type, contents_of(change))
             self.lasting_types[db] |= 0 if change.lease else 1 << change.key_type
             if id_of(change.key_type, data_of(change)):
                 owners = owners or {}

@@ -6,7 +6,7 @@
 # requested revision and returns that change's previous record. A transaction that fails partway uses it to roll back.
 #
 # A small entry can replace or delete gigabytes, so the history keeps only the first of its previous values. Of the
-# others it keeps the header, and marks them as *omitted*.
+# others it keeps the header, and marks them as *omitted*. For edits of long strings, see `edits.pxd`.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 

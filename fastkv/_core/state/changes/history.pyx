@@ -13,6 +13,7 @@ from fastkv._core.cursor cimport (
 )
 from fastkv._core.internal_key cimport Key, compare_keys, db_of, to_user
 from fastkv._core.record cimport visible_bytes
+from fastkv._core.state.changes.edits cimport add_differences, begin_rewind, finish_rewind, is_edit
 from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, next_record
 
 cdef Py_ssize_t BLOCK_BYTES = 1 << 20
@@ -213,21 +214,36 @@ cdef class History:
                 return True
         return False
 
-    def record_at(self, bytes key not None, uint64_t revision):
+    def record_at(self, bytes key not None, uint64_t revision, get_current=None):
         """Return (status, revision, record) for a key at `revision`, or None if it has not changed since.
 
-        The status is COMPACTED if the key's next change has omitted that value. The revision is that of the change.
+        The status is COMPACTED if a later change has omitted a needed value. The revision is that of the change.
+        An edited string may need `get_current(key)`, its record after all changes.
         """
         cdef HistoryPosition position = self.seek_after(revision)
         cdef const uint8_t* wanted = <const uint8_t*>PyBytes_AS_STRING(key)
         cdef Py_ssize_t key_len = PyBytes_GET_SIZE(key)
+        cdef bytes current, rewound = None
         cdef Event event
         while self.next(&position, &event):
-            if event.key_len == key_len and memcmp(event.key, wanted, key_len) == 0:
-                if event.prev_omitted or not event.prev_len:
-                    return Status.COMPACTED if event.prev_omitted else Status.KEY_NOT_FOUND, event.revision, b""
+            if event.key_len != key_len or memcmp(event.key, wanted, key_len):
+                continue
+            if is_edit(&event) and rewound is None:
+                rewound, revision = begin_rewind(&event), event.revision
+            elif is_edit(&event):
+                add_differences(rewound, len(rewound), &event)
+            elif event.prev_omitted or not event.prev_len:
+                return Status.COMPACTED if event.prev_omitted else Status.KEY_NOT_FOUND, event.revision, b""
+            elif rewound is None:
                 return Status.OK, event.revision, (<const char*>event.prev)[:visible_bytes(event.prev, event.prev_len)]
-        return None
+            else:
+                finish_rewind(rewound, len(rewound), Key(event.prev, event.prev_len))
+                return Status.OK, revision, rewound
+        if rewound is None:
+            return None
+        current = get_current(key)
+        finish_rewind(rewound, len(rewound), Key(current, len(current)))
+        return Status.OK, revision, rewound
 
     def may_have_changed(self, dict since not None):
         """Return whether any key changed after its revision in `since`, or the history is too short to tell."""

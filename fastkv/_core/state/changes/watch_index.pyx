@@ -14,6 +14,8 @@ from libc.string cimport memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport compare_keys
+from fastkv._core.state.changes.edited_values cimport EditedValues
+from fastkv._core.state.changes.edits cimport is_edit
 from fastkv._core.state.changes.history cimport (
     Cause, Event, History, HistoryPosition, encode_event, event_bytes, in_range,
 )
@@ -43,8 +45,8 @@ cdef class WatchGroup:
         self.out = WriteBuffer()
         self.watches = None
 
-    cdef Py_ssize_t add_event(self, const Event* event) except -1:
-        cdef Event notification
+    cdef Py_ssize_t add_event(self, const Event* event, EditedValues values) except -1:
+        cdef Event notification, expanded
         cdef Py_ssize_t nbytes
         if self.notifications:      # these have no records, and a KeyEvent in place of the cause
             notification = event[0]
@@ -54,6 +56,11 @@ cdef class WatchGroup:
             event = &notification
         elif event.cause == NOTIFICATION_ONLY or not self.causes & 1 << event.cause:
             return 0
+        elif is_edit(event):
+            if values is None or not values.expand(event, &expanded):
+                self.stopped_at = event.revision
+                return 0
+            event = &expanded
         elif self.with_prev and event.prev_omitted:
             self.stopped_at = event.revision
             return 0
@@ -61,7 +68,7 @@ cdef class WatchGroup:
         encode_event(event, self.with_prev, self.out.extend(nbytes))
         return nbytes
 
-    def catch_up(self, History history not None, uint64_t after, Py_ssize_t limit_bytes):
+    def catch_up(self, History history not None, uint64_t after, Py_ssize_t limit_bytes, EditedValues values=None):
         """Collect the matching events after revision `after`, and return the last revision covered.
 
         That is the newest revision, or an earlier one if `limit_bytes` of history have been scanned. It is the
@@ -69,7 +76,7 @@ cdef class WatchGroup:
         """
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
-        cdef Py_ssize_t passed = 0, complete_bytes = 0
+        cdef Py_ssize_t nbytes, passed = 0, complete_bytes = 0
         while next_record(history, &position, &event):
             if event.revision != after:
                 if passed >= limit_bytes:
@@ -77,7 +84,8 @@ cdef class WatchGroup:
                 after, complete_bytes = event.revision, self.out.length
             passed += event_bytes(&event, True)
             if self.matches(&event):
-                self.add_event(&event)
+                nbytes = self.add_event(&event, values)
+                passed += nbytes if is_edit(&event) else 0
                 if self.stopped_at:
                     self.out.length = complete_bytes
                     return after - 1
@@ -157,12 +165,12 @@ cdef class WatchIndex:
         if self.left_bytes < 0:
             group.stopped_at = event.revision
         else:
-            self.left_bytes -= group.add_event(event)
+            self.left_bytes -= group.add_event(event, self.values)
         if is_new and (group.out.length or group.stopped_at):
             touched.append(group)
         return 0
 
-    def collect(self, History history not None, uint64_t after, Py_ssize_t limit_bytes):
+    def collect(self, History history not None, uint64_t after, Py_ssize_t limit_bytes, EditedValues values=None):
         """Append every event after revision `after` to the matching groups, and return the groups that got any.
 
         All groups together get about `limit_bytes`. One that lacks an event has `stopped_at` set, and must be removed.
@@ -173,7 +181,7 @@ cdef class WatchIndex:
         cdef list touched = []
         cdef Py_ssize_t length
         cdef bytes key
-        self.left_bytes = limit_bytes
+        self.left_bytes, self.values = limit_bytes, values
         while next_record(history, &position, &event):
             if not self.may_match(&event):
                 continue
@@ -185,4 +193,5 @@ cdef class WatchIndex:
                     for group in self.prefixes.get(key[:length], ()):
                         if group.matches(&event):
                             self.offer(group, &event, touched)
+        self.values = None
         return touched

@@ -14,8 +14,10 @@ from libc.stdint cimport uint32_t, uint64_t, uint8_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u32
 from fastkv._core.internal_key cimport Key, compare_keys, key_bytes
+from fastkv._core.invariant cimport invariant
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.apply cimport Table
+from fastkv._core.state.changes.edits cimport add_differences, begin_rewind, finish_rewind, is_edit
 from fastkv._core.state.changes.history cimport Event, History, HistoryPosition, in_range
 from fastkv._core.state.memory.memtable cimport (
     Memtable, Record, Slot, TreePosition, record_bytes, slot_key, step_back, step_forward,
@@ -26,6 +28,7 @@ cdef enum:
     KEY_OVERHEAD_BYTES = 100        # roughly what a memtable needs for each key besides its contents
     CATCH_UP_CHANGES = 20_000       # the work of one `catch_up`, which takes about a millisecond
     CATCH_UP_BYTES = 512 << 10
+    MAX_REWOUND_BYTES = 64 << 20    # unlike other previous records, these can be far larger than the history
 
 
 cdef class RangeView:
@@ -38,6 +41,7 @@ cdef class RangeView:
     cdef bint reverse
     cdef public Py_ssize_t limit_bytes
     cdef readonly Memtable previous     # None until a key changes
+    cdef readonly set rewinding         # the edited keys whose records in `previous` are unfinished; see `edits.pxd`
     cdef readonly bytes start
     cdef readonly bytes end
     cdef readonly uint64_t revision
@@ -51,6 +55,7 @@ cdef class RangeView:
         self.table, self.start, self.end, self.reverse = table, start, end, reverse
         self.revision = self.caught_up = revision
         self.limit_bytes = PY_SSIZE_T_MAX
+        self.rewinding = set()
 
     def catch_up(self, History history not None, uint64_t last):
         """Process some of the changes after `caught_up`. Return whether none is left.
@@ -62,9 +67,7 @@ cdef class RangeView:
         cdef Py_ssize_t changes = 0, copied_bytes = 0
         if self.caught_up < history.compacted:
             raise AssertionError(f"the history no longer has the changes after revision {self.caught_up}")
-        if self.caught_up == last:
-            return True
-        position = history.seek_after(self.caught_up)
+        position = history.end() if self.caught_up == last else history.seek_after(self.caught_up)
         while history.next(&position, &event):
             if event.revision > self.caught_up and (changes >= CATCH_UP_CHANGES or copied_bytes >= CATCH_UP_BYTES):
                 return False
@@ -73,18 +76,49 @@ cdef class RangeView:
             if in_range(&event, self.start, self.end):
                 copied_bytes += self.keep_previous(&event)
         self.caught_up = last
+        if history is self.table.history:
+            self.finish_rewinds()
         return True
+
+    cdef int finish_rewinds(self) except -1:
+        cdef Record* record
+        cdef Key current
+        cdef bytes key
+        for key in list(self.rewinding):
+            invariant(self.table.find_record(key, len(key), &current.at, &current.nbytes), "an edited key is missing")
+            record = self.previous.find(key, len(key))
+            finish_rewind(record_bytes(record), record.nbytes, current)
+            self.rewinding.remove(key)
+        return 0
+
+    cdef Py_ssize_t continue_rewind(self, const Event* event) except -1:
+        """Combine an unfinished record with a later change of its key, and return the bytes that this has read."""
+        cdef Record* record = self.previous.find(event.key, event.key_len)
+        if is_edit(event):
+            add_differences(record_bytes(record), record.nbytes, event)
+            return event.record_len
+        if event.prev_omitted:
+            self.omitted_at = event.revision
+        finish_rewind(record_bytes(record), record.nbytes, Key(event.prev, event.prev_len))
+        self.rewinding.remove(key_bytes(Key(event.key, event.key_len)))
+        return event.prev_len
 
     cdef Py_ssize_t keep_previous(self, const Event* event) except -1:
         """Keep the previous record of a key's first change, and return its size."""
         cdef Py_ssize_t nbytes
+        cdef Key key = Key(event.key, event.key_len)
         if self.previous is None:
             self.previous = Memtable()
-        elif self.previous.find_slot(event.key, event.key_len) != NULL:
-            return 0
-        if event.prev_omitted:
-            self.omitted_at = event.revision
-        nbytes = self.keep((<const char*>event.key)[:event.key_len], (<const char*>event.prev)[:event.prev_len])
+        elif self.previous.find_slot(key.at, key.nbytes) != NULL:
+            return self.continue_rewind(event) if self.rewinding and key_bytes(key) in self.rewinding else 0
+        if is_edit(event):
+            self.rewinding.add(key_bytes(key))
+            self.limit_bytes = min(self.limit_bytes, <Py_ssize_t>MAX_REWOUND_BYTES)
+            nbytes = self.keep(key_bytes(key), begin_rewind(event))
+        else:
+            if event.prev_omitted:
+                self.omitted_at = event.revision
+            nbytes = self.keep(key_bytes(key), (<const char*>event.prev)[:event.prev_len])
         if self.nbytes > self.limit_bytes and self.previous.count > 1:
             self.narrow()
         return nbytes
@@ -113,6 +147,7 @@ cdef class RangeView:
             else:
                 step_forward(&position)
         self.start, self.end = (key, self.end) if self.reverse else (self.start, key + b"\0")
+        self.rewinding = {key for key in self.rewinding if self.previous.find_slot(key, len(key)) != NULL}
         return 0
 
     def read(self, span, bytes stored not None, bint is_complete, Py_ssize_t max_keys):
@@ -130,7 +165,7 @@ cdef class RangeView:
         cdef TreePosition[LAYERS] layers
         cdef WriteBuffer out = WriteBuffer()
         cdef Py_ssize_t count = 0
-        if self.caught_up != self.table.revision:
+        if self.caught_up != self.table.revision or self.rewinding:
             raise AssertionError("the view has not caught up")
         if min(steps, limit_bytes, max_keys) < 1 or not (stored or is_complete):
             raise ValueError("the read cannot make progress")
