@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol, Self
 
+from fastkv._core.log import wal_record
 from fastkv._core.log.entry import EntryBatch
 from fastkv.errors import DamagedLog
 from fastkv.model.raft_log_types import Segment
 from fastkv.storage.wal.format import ENTRIES, WAL_RECORD_HEADER_BYTES, log_position, parse_record
 from fastkv.storage.wal.index import Extent, LogIndex
-from fastkv.storage.wal.recovery import segment_path, with_repair_hint
+from fastkv.storage.wal.recovery import is_config_entry, segment_path, with_repair_hint
 
 
 class OpenSegment(Protocol):
@@ -26,8 +27,12 @@ class OpenSegment(Protocol):
     def fd(self) -> int: ...
 
 
-def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: int) -> Iterator[Segment]:
+def read_extent(
+    file: OpenSegment, extent: Extent, first: int, last: int, salt: int, *, joins: bool = False
+) -> Iterator[Segment]:
     """Yield the entries `first` to `last`, one run per record. The extent must contain all of them.
+
+    With `joins`, consecutive records form one run, as in recovery. That is much faster if they are small.
 
     Raises DamagedLog if a record is corrupt, and OSError if the disk fails.
     """
@@ -39,13 +44,22 @@ def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: 
         if record is None or record.first_index > first:
             what = f"{file.path} is corrupt at byte {at}: log entries {first} to {last} cannot be read"
             raise DamagedLog(with_repair_hint(what))
-        if record.kind == ENTRIES and record.last_index >= first:
-            payload = data[offset + WAL_RECORD_HEADER_BYTES :][: record.length]
-            batch = EntryBatch(bytes(payload), record.entry_count, record.payload_checksum)
-            run = Segment(record.first_index, record.term, batch).slice(first, min(last, record.last_index))
-            yield run
-            first = run.last_index + 1
-        offset = record.end_offset - extent.start
+        start, offset = offset + WAL_RECORD_HEADER_BYTES, record.end_offset - extent.start
+        if record.kind != ENTRIES or record.last_index < first:
+            continue
+        payload, last_index, more = bytes(data[start:][: record.length]), record.last_index, b""
+        if joins and not is_config_entry(record.entry_count, payload):
+            position = log_position(file.segment_id, record.end_offset)
+            offset, last_index, _, _, _, more = wal_record.follow_run(
+                data, offset, position, salt, record.chain, last_index, record.term, max_bytes=len(data)
+            )
+        if more:
+            batch = EntryBatch(payload + more, last_index - record.first_index + 1)
+        else:
+            batch = EntryBatch(payload, record.entry_count, record.payload_checksum)
+        run = Segment(record.first_index, record.term, batch).slice(first, min(last, last_index))
+        yield run
+        first = run.last_index + 1
 
 
 def read_entries(directory: Path, index: LogIndex, salt: int, first: int, last: int) -> Iterator[Segment]:

@@ -110,6 +110,8 @@ class Wal:
         self._hard_state = found.hard_state
         self._index = found.index
         self._salt = found.salt
+        self._recovered_end = found.end
+        """The position up to which a restart replays. No client waits for these entries, so their runs are joined."""
         self._offset = found.end & 0xFFFF_FFFF
         self._ticket = 0
         self._sealed_ticket = self._polled_ticket = -1
@@ -448,7 +450,8 @@ class Wal:
                 self._writer.wait(self._ticket)
             file = self._segments[extent.segment_id - self._segments[0].segment_id]
             stop = min(last, extent.last_index)
-            yield from read_extent(file, extent, first, stop, self._salt)
+            is_recovered = log_position(extent.segment_id, extent.end) <= self._recovered_end
+            yield from read_extent(file, extent, first, stop, self._salt, joins=is_recovered)
             first = stop + 1
 
     # -- closing -------------------------------------------------------------------------------------------------------

@@ -201,6 +201,20 @@ def test_small_records_are_joined_when_they_are_read(tmp_path: Path) -> None:
         assert [(segment.first_index, segment.last_index) for segment in wal.recovered.segments] == [(1, 50), (51, 80)]
 
 
+def test_a_replay_joins_the_small_records_that_do_not_fit_in_memory(tmp_path: Path) -> None:
+    def read_bounds(first: int, last: int) -> list[tuple[int, int]]:
+        return [(segment.first_index, segment.last_index) for segment in wal.read(first, last, 1 << 20)]
+
+    with opened(tmp_path, segment_bytes=1 << 20) as wal:
+        fill(wal, 50)
+        fill(wal, 30, first=41, term=2)
+        expected = entries_of(wal.read(1, 70, 1 << 20))
+        assert read_bounds(1, 2) == [(1, 1), (2, 2)], "clients may wait for these"
+    with opened(tmp_path, keep_bytes=0) as wal:
+        assert read_bounds(3, 60) == [(3, 40), (41, 60)]
+        assert entries_of(wal.read(1, 70, 1 << 20)) == expected
+
+
 # -- whose it is, and how far it goes ----------------------------------------------------------------------------------
 
 
