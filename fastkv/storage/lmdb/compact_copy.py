@@ -112,7 +112,7 @@ class CompactCopy:
             self._extended = environment.open_db(EXTENDED_TREE)
         with environment.begin(write=True) as transaction:
             keys = KeyWriter(transaction, self._data, partial(environment.open_db, EXTENDED_TREE, txn=transaction))
-            write_in_batches(partial(keys.write, packs=True), changes.data(), changes.urgent)
+            write_in_batches(keys.write, changes.data(), changes.urgent)
             with transaction.cursor(self._system_records) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), changes.urgent)
             transaction.put(META_KEY, encode_meta(meta, is_extended=is_extended), db=self._meta)

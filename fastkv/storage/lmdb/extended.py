@@ -16,11 +16,12 @@ exists only while it has entries. `lmdb_search.pyx` has the compiled lookup.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise, repeat
+from itertools import repeat
 
 import lmdb
 
 from fastkv._core.state.store.lmdb_verify import child_digest
+from fastkv.storage.lmdb.page_filler import PageFiller
 
 CHUNK_BYTES = 480
 ROOT = b"\0"
@@ -59,12 +60,6 @@ def read_entries(
                 if end and item[0] >= end:
                     return
                 yield item
-
-
-def put_entries(cursor: lmdb.Cursor[bytes], entries: list[tuple[bytes, bytes]], *, packs: bool) -> None:
-    """Write entries to any tree. With `packs`, those that go to its end fill their pages completely."""
-    at_end = packs and bool(entries) and (not cursor.last() or cursor.key() < entries[0][0])
-    cursor.putmulti(entries, append=at_end and all(first[0] < second[0] for first, second in pairwise(entries)))
 
 
 def entry_bounds(node: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -139,13 +134,14 @@ class TrieWriter:
 
     def __init__(self, cursor: lmdb.Cursor[bytes]) -> None:
         self._cursor = cursor
+        self._filler = PageFiller(cursor)
         last = cursor.key() if cursor.last() else ROOT
         self._next_number = FIRST_NUMBER if last.startswith(ROOT) else int.from_bytes(last[:8]) + 1
 
-    def put(self, items: list[tuple[bytes, bytes]], *, packs: bool = False) -> None:
-        """Write (internal key, record) pairs. See `put_entries` for `packs`."""
+    def put(self, items: list[tuple[bytes, bytes]]) -> None:
+        """Write (internal key, record) pairs."""
         entries = [(ROOT + key if len(key) <= CHUNK_BYTES else self._add_links(key), record) for key, record in items]
-        put_entries(self._cursor, entries, packs=packs)
+        self._filler.put(entries)
 
     def _add_links(self, key: bytes) -> bytes:
         """Create the missing links that lead to a key, and return the key of its entry."""

@@ -15,7 +15,8 @@ import lmdb
 
 from fastkv._core.internal_key import db0_range, internal_key, short_key
 from fastkv._core.state.store.write_batches import split_by_tree
-from fastkv.storage.lmdb.extended import TrieReader, TrieWriter, put_entries, read_entries
+from fastkv.storage.lmdb.extended import TrieReader, TrieWriter, read_entries
+from fastkv.storage.lmdb.page_filler import PageFiller
 
 
 def read_keys(
@@ -48,15 +49,19 @@ class KeyWriter:
     ) -> None:
         self._transaction = transaction
         self._data = transaction.cursor(data)
+        self._filler = PageFiller(self._data)
         self._open_extended = open_extended
         self._trie_writer: TrieWriter | None = None
+        self.count = 0
+        """The number of keys written or deleted."""
 
-    def write(self, written: list[tuple[bytes, bytes]], deleted: list[bytes], *, packs: bool = False) -> None:
-        """Write (key, record) pairs, and delete keys. See `put_entries` for `packs`."""
+    def write(self, written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
+        """Write (key, record) pairs, and delete keys."""
+        self.count += len(written) + len(deleted)
         short, others = split_by_tree(written)
-        put_entries(self._data, short, packs=packs)
+        self._filler.put(short)
         if others:
-            self._trie().put(others, packs=packs)
+            self._trie().put(others)
         for key in deleted:
             if (user_key := short_key(key)) is None:
                 self._trie().delete(key)

@@ -12,6 +12,7 @@ no transaction is open; `writemap` would kill the process on a full disk, so it 
 from __future__ import annotations
 
 import logging
+import mmap
 import os
 import queue
 import shutil
@@ -80,6 +81,8 @@ log = logging.getLogger(__name__)
 LEASE_FIELD = slice(24, 32)
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
+MANY_FREED_BYTES = 64 << 20
+"""A checkpoint that may have freed this much is followed by an empty commit."""
 RELEASE_S = 0.2
 """How long a file system may take to report the space of a closed file as free."""
 MIRROR_TIMEOUT_S = 5.0
@@ -372,7 +375,9 @@ class LmdbStore:
                     self._mirror.write(self._meta, full_state, changes, meta)
                 if self._mirror is None or meta != self._meta or self.repacker:     # or else it is only for the mirror
                     keep_sparse(self._environment, self._fd, used_bytes=self.used_bytes, free_bytes=free_bytes)
-                    self._write(changes, meta)
+                    count = self._write(changes, meta)
+                    if min(count * mmap.PAGESIZE, self.used_bytes) >= MANY_FREED_BYTES and not self.is_streaming():
+                        self._commit_again(meta)
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
             except Exception as failure:        # every error must reach the event loop
@@ -385,6 +390,19 @@ class LmdbStore:
                 self._write_copy(copy, partial(copy.follow, changes, meta, is_extended=self._extended is not None))
         self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
+    def _commit_again(self, meta: StoreMeta) -> None:
+        """Let the next checkpoint reuse the pages that this one has freed, instead of adding a third copy of the store.
+
+        LMDB reuses the pages that a transaction has freed only after one more commit.
+        """
+        try:
+            self._write(Changes(tuple), meta)
+        except (lmdb.Error, OSError) as error:
+            if not (isinstance(error, lmdb.MapFullError) or is_no_space(error) or is_io_error(error)):
+                raise
+            # Nothing has changed, and the checkpoint itself is durable. The next one reports a lasting failure.
+            log.warning("the next checkpoint cannot reuse the store's free pages: %s", error)
+
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
         """Load the full content of another store, and wait until it is durable. Call before the first checkpoint."""
         self._write(changes, meta)
@@ -396,7 +414,8 @@ class LmdbStore:
         with self._environment.begin() as transaction:
             yield from read_keys(transaction, self.data, self._extended, start, b"", reverse=False)
 
-    def _write(self, changes: Changes, meta: StoreMeta) -> None:
+    def _write(self, changes: Changes, meta: StoreMeta) -> int:
+        """Commit one transaction, and return the number of keys that it has changed."""
         extended = self._extended
 
         def urgent() -> bool:
@@ -414,7 +433,8 @@ class LmdbStore:
             if (repacker := self.repacker) is not None:
                 trees = [each for each in (self.data, extended) if each]
                 repacker.step(self._environment, transaction, trees, self.is_streaming)
-            write_in_batches(KeyWriter(transaction, self.data, open_extended).write, changes.data(), urgent, flush)
+            keys = KeyWriter(transaction, self.data, open_extended)
+            write_in_batches(keys.write, changes.data(), urgent, flush)
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
             transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)
@@ -426,6 +446,7 @@ class LmdbStore:
                 self._post_to_loop(self._streams.abort_all, TOO_SLOW)
             transaction.abort()
             raise
+        return keys.count
 
     def _free_bytes(self) -> int:
         """Return the free space of the file system."""
