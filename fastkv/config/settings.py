@@ -387,14 +387,18 @@ class StorageSettings:
     )
     memtable_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
-        "A checkpoint starts when this much data has changed. With millions of keys, the threshold can "
-        "grow to this value per 500,000 keys, up to 1/20 of a memory budget of 4 GiB or more.",
+        "A checkpoint starts when this much data has changed. With millions of keys or elements, the threshold can "
+        "grow to this value per 500,000 of them, up to 1/20 of a memory budget of 4 GiB or more.",
     )
     cache_bytes: int = integer(
         0, "bytes", 0, 64 * GIB,
         "The size of the record cache. 0: a share of the memory budget; less than 32 KiB: no cache.",
     )
-    checkpoint_age_s: int = integer(30, "s", 1, 86_400, "A checkpoint starts at the latest when a change is this old.")
+    checkpoint_age_s: int = integer(
+        0, "s", 0, 86_400,
+        "A checkpoint starts at the latest when a change is this old. 0: after 30 s if that writes little or there is "
+        "a mirror, and otherwise [by size](capacity.md#checkpoints).",
+    )
     checkpoint_wal_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 64 * GIB,
         "A checkpoint starts when a restart would replay this much log. With millions of keys, the threshold can "

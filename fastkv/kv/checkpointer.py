@@ -3,6 +3,9 @@
 A checkpoint freezes the memtable and passes it to the store, which writes it in the background together with the
 applied index. Reads use the frozen memtable until that write is durable. The store therefore always has a complete
 state, and memory has every later change.
+
+A checkpoint rewrites a page for each scattered change, so a large store waits until many changes share each page
+(docs/adr/0135). The memory, the disk and the time that a restart needs to replay the log limit that wait.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from functools import partial
 from typing import Final
 
 from fastkv._core.state.apply import Table
+from fastkv._core.state.memory.arena import release_spare_chunk
 from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.scan_views import ScanViews
@@ -28,6 +32,24 @@ LARGE_STORE_KEYS = 2_000_000
 
 KEYS_PER_MEMTABLE = 500_000
 """A large store accumulates `memtable_bytes` of changes per this many keys before a checkpoint."""
+
+KEYS_PER_PAGE: Final = 64
+"""A page of a collection counts as this many keys, because a change of any of its elements rewrites it."""
+
+MAX_DELETED_RUN_KEYS: Final = 30_000
+"""A checkpoint is not postponed if the memtable has this many adjacent tombstones, which every scan has to skip."""
+
+KEY_REPLAY_NS: Final = 6000
+"""Estimated CPU time to replay the first change of a key, which searches the store and extends the memtable."""
+ENTRY_REPLAY_NS: Final = 1500
+"""The same for each entry."""
+BYTE_REPLAY_NS: Final = 8
+"""The same for each byte of the log, which is read and verified twice."""
+WORK_REPLAY_NS: Final = 2
+"""The same for each unit of `Table.work`."""
+
+SPARE_RETRIES: Final = 5
+"""The memory of a stored memtable is kept for the next one for this many retry intervals."""
 
 CACHE_WARM_KEYS_PER_TICK = 2000
 """Keys copied from a flushed memtable into the cache per tick. This takes a few tenths of a millisecond."""
@@ -58,7 +80,11 @@ class CheckpointPolicy:
     max_memtable_bytes: int = 0
     """The memtable of a large store may grow to this size."""
     log_bytes: int = NEVER
+    replay_ns: int = NEVER
+    """The estimated CPU time to replay the log."""
     age_ticks: int = NEVER
+    cheap_bytes: int = NEVER
+    """A checkpoint is due by age only if it rewrites at most this much per `age_ticks`, plus the size of its log."""
     retry_ticks: int = 1
     max_unstored_bytes: int = NEVER
     margin_bytes: int = IN_FLIGHT_MARGIN_BYTES
@@ -88,6 +114,10 @@ class Checkpointer:
         """Index of the last entry in the store. Recovery needs only the log after it."""
         self.log_bytes = 0
         """The size of the entries applied since the last checkpoint began."""
+        self.work = 0
+        """The `Table.work` of those entries."""
+        self.last_rewritten_bytes = 0
+        """The most that the last checkpoint has rewritten of the store."""
         self.completed = 0
         self.error: BaseException | None = None
         """Why the last checkpoint failed. Anything but StoreFull means that the disk is unreliable, and is fatal."""
@@ -103,6 +133,10 @@ class Checkpointer:
         self._is_disk_short = self._awaits_rotation = False
         self._frozen: Checkpoint | None = None
         self._age = self._writing_ticks = self._retry_in = 0
+        self._is_postponed = False
+        """Whether a checkpoint was too expensive when `_age` last reached a multiple of `age_ticks`."""
+        self._spare_ticks = 0
+        """The time since the last frozen memtable was freed."""
         self._waiters: deque[tuple[int, Callable[[BaseException | None], None]]] = deque()
 
     def _scaled_limit(self, limit_bytes: int) -> int:
@@ -110,7 +144,9 @@ class Checkpointer:
 
         A checkpoint writes whole pages. In a large store, changes rarely share a page unless there are many of them.
         """
-        keys = self._table.key_count + self._table.active_count       # deleted keys also count as changes
+        table = self._table
+        keys = table.key_count + table.active_count       # deleted keys also count as changes
+        keys += KEYS_PER_PAGE * table.private_count
         if keys < LARGE_STORE_KEYS:
             return limit_bytes
         policy = self._policy
@@ -134,10 +170,29 @@ class Checkpointer:
         self.unstored_limit_bytes = min(limit_bytes, self._policy.max_unstored_bytes)
 
     @property
+    def _rewritten_bytes(self) -> int:
+        """The most that a checkpoint of the active memtable rewrites of the store."""
+        return min(self._table.active_count * PAGE_BYTES, self._store_bytes)
+
+    @property
     def _active_store_bytes(self) -> int:
         """The most that a checkpoint of the active memtable adds to the store. New pages may be half full."""
-        count = self._table.active_count
-        return 2 * self._table.active_bytes + min(count * PAGE_BYTES, self._store_bytes) if count else 0
+        return 2 * self._table.active_bytes + self._rewritten_bytes if self._table.active_count else 0
+
+    @property
+    def _replay_ns(self) -> int:
+        """The estimated CPU time to replay the entries since the last checkpoint began."""
+        table = self._table
+        entries = table.applied_index - (self.stored_index if self._frozen is None else self._frozen.meta.applied_index)
+        replay_ns = table.active_count * KEY_REPLAY_NS + entries * ENTRY_REPLAY_NS
+        return replay_ns + self.log_bytes * BYTE_REPLAY_NS + self.work * WORK_REPLAY_NS
+
+    def _is_worthwhile(self, intervals: int) -> bool:
+        """Return whether changes that have waited for this many times `age_ticks` justify a checkpoint."""
+        if self._rewritten_bytes <= self.log_bytes + intervals * self._policy.cheap_bytes:
+            return True
+        # Deleted ranges slow down scans, and the store cannot return their space.
+        return self._table.estimate_deleted_runs() >= min(self._table.active_count // 2, MAX_DELETED_RUN_KEYS)
 
     @property
     def unstored_bytes(self) -> int:
@@ -210,7 +265,7 @@ class Checkpointer:
 
     @property
     def is_due(self) -> bool:
-        """Whether to start a checkpoint, because of memtable size, log size, age or an explicit request."""
+        """Whether to start a checkpoint, because of memtable size, log size, replay time, age or a request."""
         if self._fatal is not None or self._table.is_applying:
             return False            # a fatal error is not retried
         if self._frozen is not None:
@@ -226,7 +281,8 @@ class Checkpointer:
             or self._table.active_bytes >= self._due_bytes
             or self._active_store_bytes >= self.unstored_limit_bytes // 2
             or self.log_bytes >= self.log_limit_bytes
-            or self._age >= self._policy.age_ticks
+            or self._replay_ns >= self._policy.replay_ns
+            or (self._age >= self._policy.age_ticks and not self._is_postponed)
             or (self._policy.has_mirror and self._age >= self._mirror_age_ticks)
         )
 
@@ -266,7 +322,16 @@ class Checkpointer:
         self.lags = self._frozen is not None and self._frozen.pace_writes(passed, self._reserve_used)
         self._retry_in -= passed
         self._writing_ticks += passed
-        self._age = self._age + passed if self._table.applied_index != self.stored_index else 0
+        self._advance_age(passed)
+        self._spare_ticks = 0 if self._table.is_flushing else self._spare_ticks + passed
+        if self._spare_ticks > SPARE_RETRIES * self._policy.retry_ticks:
+            release_spare_chunk()
+
+    def _advance_age(self, passed: int) -> None:
+        age_ticks, before = max(1, self._policy.age_ticks), self._age
+        self._age = before + passed if self._table.applied_index != self.stored_index else 0
+        if self._age // age_ticks > before // age_ticks:
+            self._is_postponed = not self._is_worthwhile(self._age // age_ticks)
 
     def start(self) -> None:
         """Start writing the applied state to the store. The applied entries must be durable in the log."""
@@ -275,9 +340,10 @@ class Checkpointer:
         if self._frozen is None:
             meta = self._applied_meta()
             self._frozen_store_bytes = self._active_store_bytes
+            self.last_rewritten_bytes = self._rewritten_bytes
             self._frozen = Checkpoint(self._table.rotate(), self._table.take_system_changes(), meta, self._fullness)
             self._scan_views.on_memtable_rotated()
-            self.log_bytes = self._age = 0
+            self.log_bytes = self.work = self._age = 0
             self._is_requested = self._awaits_rotation = False
         self.is_writing, self._writing_ticks = True, 0
         # The log is compacted after the checkpoint, and nothing else could restore the changes before it.
@@ -293,12 +359,16 @@ class Checkpointer:
         """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.
 
         A large store may use all the time until writes would block: the longer one checkpoint takes, the more changes
-        share the next.
+        share the next. But until it ends, a restart has to replay the changes of both.
         """
         budget_bytes = self._hard_limit_bytes - self._policy.memtable_bytes
         if self._waiters or self._is_disk_short:
             return 1
-        return max(self._table.active_bytes / budget_bytes, 2 * self._active_store_bytes / self.unstored_limit_bytes)
+        return max(
+            self._table.active_bytes / budget_bytes,
+            2 * self._active_store_bytes / self.unstored_limit_bytes,
+            self._replay_ns / self._policy.replay_ns,
+        )
 
     def _checkpoint_done(self, error: BaseException | None) -> None:
         assert self._frozen is not None
@@ -324,7 +394,7 @@ class Checkpointer:
         self.stored_index = self._store.meta.applied_index
         self._frozen, self._awaits_rotation, self._is_requested = None, False, self._policy.has_mirror
         self.error = self._fatal
-        self.log_bytes = self._age = self._retry_in = self._frozen_store_bytes = 0
+        self.log_bytes = self.work = self._age = self._retry_in = self._frozen_store_bytes = 0
         self._notify_waiters(None)
 
     def check_invariants(self) -> None:

@@ -136,12 +136,14 @@ class StateMachine:
         if first != self.applied_index + 1:
             raise AssertionError(f"cannot apply entry {first} after entry {self.applied_index}")
         table, start, stop = self.table, first - segment.first_index, last - segment.first_index + 1
+        work = table.work
         if self._applying is None and not self.ticket and not table.may_pause(segment.batch):
             stop = table.apply(segment.batch, start, stop, first, results, False)
         else:
             if self._applying is None and self.ticket:      # only this entry's records have been fetched
                 last, stop = first, start + 1
             stop = self._apply_in_fiber(segment, start, stop, results)
+        self.checkpointer.work += table.work - work
         if stop <= last - segment.first_index and table.fetch_queue:
             self.ticket = self.disk_reader.request_fetch()
         if stop == start:

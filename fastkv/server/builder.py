@@ -68,6 +68,13 @@ second, including the transfer.
 MAX_BUSY_MS = 1500
 """How long a stalled node may postpone its peers' timeouts with BUSY."""
 
+CHECKPOINT_AGE_S = 30
+"""The age at which changes are checkpointed if that is cheap, unless `storage.checkpoint_age_s` is set."""
+CHEAP_CHECKPOINT_BYTES = 2 << 20
+"""A checkpoint is cheap if it rewrites this much per `CHECKPOINT_AGE_S`, which is 6 GB a day."""
+CHECKPOINT_REPLAY_NS = 10 * 10**9
+"""A checkpoint starts when replaying its changes would take this long. The log grows further while it is written."""
+
 WATCH_PROGRESS_MS = 5000
 """The interval of progress notifications to idle watchers."""
 
@@ -124,17 +131,7 @@ class NodeBuilder:
         self.history_files = self._open_history(post_to_loop)
         self.machine = StateMachine(
             self.store,
-            CheckpointPolicy(
-                memtable_bytes=storage.memtable_bytes,
-                max_memtable_bytes=memory.max_memtable_bytes,
-                max_unstored_bytes=memory.checkpoint_bytes,
-                log_bytes=storage.checkpoint_wal_bytes,
-                age_ticks=self._ticks(storage.checkpoint_age_s * 1000),
-                retry_ticks=self._ticks(1000),
-                has_mirror=copy is not None,
-                mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
-                margin_bytes=min(memory.queue_bytes, IN_FLIGHT_MARGIN_BYTES),
-            ),
+            self._checkpoint_policy(has_mirror=copy is not None),
             buffer_bytes=memory.queue_bytes,
             max_view_bytes=memory.scan_bytes,
             cache_bytes=storage.cache_bytes or memory.cache_bytes,
@@ -155,6 +152,23 @@ class NodeBuilder:
             postgres.check_at_start(config, copy, directory, meta, max(recovered.last_index, meta.applied_index))
         self.archive = self._open_archive()
         self.lag_file = LagFile(directory.path)
+
+    def _checkpoint_policy(self, *, has_mirror: bool) -> CheckpointPolicy:
+        storage, memory = self._config.storage, self.memory
+        policy = CheckpointPolicy(
+            memtable_bytes=storage.memtable_bytes,
+            max_memtable_bytes=memory.max_memtable_bytes,
+            max_unstored_bytes=memory.checkpoint_bytes,
+            log_bytes=storage.checkpoint_wal_bytes,
+            age_ticks=self._ticks((storage.checkpoint_age_s or CHECKPOINT_AGE_S) * 1000),
+            retry_ticks=self._ticks(1000),
+            has_mirror=has_mirror,
+            mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
+            margin_bytes=min(memory.queue_bytes, IN_FLIGHT_MARGIN_BYTES),
+        )
+        if storage.checkpoint_age_s or has_mirror:
+            return policy
+        return replace(policy, cheap_bytes=CHEAP_CHECKPOINT_BYTES, replay_ns=CHECKPOINT_REPLAY_NS)
 
     def _open_log(
         self, keep_above: int, recycle_bytes: Callable[[], int], restart_at: tuple[int, int] | None = None

@@ -112,7 +112,11 @@ class Reclaimer:
 
     def _check(self) -> None:
         self.start()
-        self._recent.append((self._wal.written_bytes, self._machine.checkpointer.unstored_bytes))
+        checkpointer = self._machine.checkpointer
+        expected_bytes = checkpointer.unstored_bytes
+        if expected_bytes:      # while writes continue, the next checkpoint may become as large as the last one
+            expected_bytes = max(expected_bytes, checkpointer.last_rewritten_bytes)
+        self._recent.append((self._wal.written_bytes, expected_bytes))
         is_full = self._node.disk_full
         self._store.remove_snapshot(before=self._machine.applied_index + 1 if is_full else self._wal.first_index - 1)
         if len(self._recent) < WINDOW_CHECKS and not is_full:

@@ -114,3 +114,10 @@ def test_sizes_cover_a_checkpoint_and_give_both_stores_the_same_work(tmp_path: P
     assert len(ours["writes_per_s"]) == len(theirs["writes_per_s"])
     assert ours["writes_before_restart"] == theirs["writes_before_restart"]
     assert all(each[name] > 0 for each in (ours, theirs) for name in ("anonymous_mb", "disk_mb", "restart_s"))
+
+
+@pytest.mark.parametrize("load", [(), ("--zadd",)], ids=["strings", "zadd"])
+def test_write_amplification(tmp_path: Path, load: tuple[str, ...]) -> None:
+    found = measured("write_amplification", tmp_path, "--keys", "10000", "--rate", "2000", "--age-s", "1", *load)
+    assert found["written_per_byte"] > 1
+    assert found["restart_cpu_s"] > 0

@@ -86,3 +86,15 @@ def test_data_that_is_deleted_during_the_checkpoint_is_not_copied_into_the_reser
     space._machine.checkpointer.flush, store.start_copy = checkpoint, start_copy
     asyncio.run(until_defragmented(space))
     assert copied[0] == sizes_mib[-1] * MIB
+
+
+@pytest.mark.parametrize(("unstored_bytes", "is_defragmented"), [(4096, False), (0, True)])
+def test_the_free_pages_of_a_large_checkpoint_are_kept_while_writes_continue(emptied, unstored_bytes, is_defragmented):
+    space, started = emptied[0], []
+    space._node.disk_full, space._wal.first_index = False, 1
+    space._machine.table.usage.live_bytes = 40 * MIB
+    space._machine.checkpointer.configure_mock(unstored_bytes=unstored_bytes, last_rewritten_bytes=50 * MIB)
+    space.start, space._start = Mock(), lambda: started.append(True)
+    for _ in range(reclaimer.WINDOW_CHECKS):
+        space._check()
+    assert bool(started) == is_defragmented

@@ -633,6 +633,15 @@ cdef class Table(Keyspace):
         return self.active.count
 
     @property
+    def private_count(self):
+        """The number of records in the private key space, most of which are pages of collections."""
+        return self.key_counts.counts[<int>PRIVATE_DB]
+
+    def estimate_deleted_runs(self):
+        """Return `Memtable.estimate_deleted_runs` of the active memtable."""
+        return self.active.estimate_deleted_runs()
+
+    @property
     def is_flushing(self):
         """Whether a checkpoint is in progress or is still being copied into the cache."""
         return self.flushing is not None

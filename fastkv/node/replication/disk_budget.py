@@ -24,6 +24,7 @@ HISTORY_SHARE, HISTORY_FACTOR = 4, 2
 STANDING_SHARE, MIN_STANDING_BYTES, MAX_STANDING_BYTES = 8, 16 * MIB, 64 * MIB
 """This fraction of the store's size, within these bounds, stays allocated for deletions."""
 MAX_ALLOCATED_BYTES: Final = 1024 * MIB
+"""The most that is allocated for the changes in memory, or the store's size: a checkpoint may copy all of its pages."""
 MIN_ROOM_BYTES: Final = 8 * MIB
 """One request may always rewrite this much of the store, which the standing allocation covers."""
 LOG_SEGMENT_BYTES: Final = 8 * MIB
@@ -117,7 +118,8 @@ class DiskBudget:
             if not checkpointer.is_pending and (now >= self._checkpoint_at or not has_segment):
                 self._checkpoint_at = now + self._interval_ticks
                 checkpointer.flush(lambda error: None)     # only a checkpoint frees pages and log segments
-        wanted = standing + min(max(0, checkpointer.unstored_bytes - usage.reusable_bytes // 2), MAX_ALLOCATED_BYTES)
+        unstored_bytes = max(0, checkpointer.unstored_bytes - usage.reusable_bytes // 2)
+        wanted = standing + min(unstored_bytes, max(MAX_ALLOCATED_BYTES, usage.store_bytes))
         self._allocate(max(0, wanted - self.lent_bytes - (0 if has_segment else LOG_SEGMENT_BYTES)), standing, now)
 
     def _classify(self, left: int, standing_bytes: int, has_segment: bool) -> int:

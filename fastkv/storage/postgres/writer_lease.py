@@ -12,7 +12,7 @@ from xxhash import xxh3_64_intdigest
 from fastkv.storage.postgres.schema import has_table, quote_schema
 
 LEASE_S = 45
-"""Each checkpoint renews the lease. Even an idle node runs one every `storage.checkpoint_age_s`, by default 30."""
+"""Each checkpoint renews the lease. Even an idle node runs one every `storage.checkpoint_age_s`, or else 30 s."""
 
 
 def advisory_lock_key(schema: str) -> int:

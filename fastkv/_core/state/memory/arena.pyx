@@ -23,6 +23,14 @@ def limit_chunks(Py_ssize_t nbytes):
     spare.clear()
 
 
+def release_spare_chunk():
+    """Free one of the chunks that are kept for reuse, and return whether there was one. All would take too long."""
+    if not spare:
+        return False
+    spare.pop()
+    return True
+
+
 @cython.no_gc
 cdef class Arena:
     """A bump allocator. Each chunk is a private bytes object."""

@@ -22,6 +22,7 @@ cdef enum:
     RECORD_LINES = 4                # cache lines covered by a slot and a small record
     SEARCHED_LINES = 5              # cache lines of a node that a search reads
     SLOTS_PER_LINE = 8
+    SAMPLED_LEAVES = 256
 
 
 cdef void step_forward(TreePosition* position) noexcept nogil:
@@ -60,6 +61,24 @@ cdef inline Cell* next_candidate(Part* part, uint32_t hashed, size_t at) noexcep
     while part.cells[at & part.mask].slot != NULL and part.cells[at & part.mask].hash != hashed:
         at += 1
     return &part.cells[at & part.mask]
+
+
+cdef Node* leaf_at(Node* node, double position) noexcept nogil:
+    """Return the leaf at about this fraction of a tree, from 0 up to but excluding 1."""
+    cdef int at
+    while not node.leaf:
+        position *= node.count
+        at = <int>position
+        node, position = node.children[at], position - at
+    return node
+
+
+cdef bint has_only_tombstones(Node* leaf) noexcept nogil:
+    cdef int i
+    for i in range(leaf.count):
+        if leaf.slots[i].newest != NULL and not leaf.slots[i].newest.deleted:
+            return False
+    return True
 
 
 cdef class Memtable(Arena):
@@ -323,6 +342,14 @@ cdef class Memtable(Arena):
         if record == NULL:
             return False, None
         return True, record_object(record)
+
+    def estimate_deleted_runs(self):
+        """Estimate how many keys are in long runs of tombstones, from a sample of the leaves."""
+        cdef int i, found = 0
+        self.insert_pending()
+        for i in range(SAMPLED_LEAVES):
+            found += has_only_tombstones(leaf_at(self.root, (i + 0.5) / <int>SAMPLED_LEAVES))
+        return self.count * found // <int>SAMPLED_LEAVES
 
     def items(self):
         """Iterate in key order over (key, newest record or None if deleted). The table must not change meanwhile."""
