@@ -23,6 +23,9 @@ from fastkv.wire.shards import Entries
 ENTRIES_BYTES = 1 << 20
 MAX_ENTRIES = 8192
 
+DIGESTED_BYTES_PER_READ = 4 << 20
+"""On average. A standby reads entries every few milliseconds, so not every read can digest all edited strings."""
+
 Done = Callable[[int], object]
 """Receives OK once the entries are applied, or the status of a failed write."""
 
@@ -49,6 +52,7 @@ class ShardLog:
         self._ticks = ticks
         self._checked: Slots | None = None
         """The last applied record whose invariants have held. A record never changes."""
+        self._reads_without_hash = 0
         self.on_change: list[Callable[[], object]] = []
         """Called when the applied record may have changed."""
         self.changed()
@@ -110,9 +114,17 @@ class ShardLog:
             batches.pop()
         time_ms, term = self._time.time_and_term()      # the time of an earlier leader may be ahead
         return Entries(
-            machine.applied_index, machine.state_hash, time_ms if term >= machine.applied_term else 0,
+            machine.applied_index, self._sample_hash(), time_ms if term >= machine.applied_term else 0,
             self._time.recorded_lag_ms, sum(map(len, batches)), b"".join([batch.data for batch in batches]),
         )  # fmt: skip
+
+    def _sample_hash(self) -> int:
+        """Return the state hash, or 0 if it is too soon to compute it again."""
+        self._reads_without_hash += 1
+        if self._machine.table.undigested_bytes > self._reads_without_hash * DIGESTED_BYTES_PER_READ:
+            return 0
+        self._reads_without_hash = 0
+        return self._machine.state_hash
 
     def replace(self, version: int, record: ShardRecord | None, done: Done) -> None:
         """Replace the record if it still has this version; otherwise the status is CHANGE_REFUSED."""

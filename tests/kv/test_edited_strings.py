@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import struct
+import tracemalloc
 
 import pytest
 
@@ -11,6 +12,7 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.state.state_hash import hash_of
 from fastkv._core.state.views import range_view
+from fastkv.node.requests import watches
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.wire.watches import decode_events
 from tests.core.redis.local import LIMITS, LocalEngine
@@ -171,4 +173,23 @@ def test_a_reader_is_told_if_a_large_deletion_has_omitted_the_value_that_an_edit
     assert view.omitted_at == 3
     registry, (calls,) = open_watches(node, [1])
     registry.advance()
-    assert calls[-1] == (Status.COMPACTED, 2, b"")
+    assert calls[-1] == (Status.COMPACTED, 3, b"")
+
+
+def test_a_watch_keeps_few_values_while_it_catches_up_from_files(tmp_path, monkeypatch):
+    monkeypatch.setattr(watches, "EDITED_VALUES_BYTES", 1)
+    with HistoryNode(tmp_path) as node:
+        source, keys = Source(node), [f"k{number}" for number in range(30)]
+        source.leader("mset", *(word for key in keys for word in (key, bytes(4 * LONG))))
+        for key in keys:
+            source.leader.multi(["append", key, "x"], ["append", keys[0], "y"])
+        node.checkpoint()
+    with node:
+        registry, revisions = open_watches(node, [])[0], [1]
+        registry.open(EVERYTHING, 1, lambda status, revision, events: revisions.append(revision), lambda: 0)
+        tracemalloc.start()
+        while revisions[-1] < node.machine.revision:
+            node.run_iteration(registry)
+        kept_bytes = tracemalloc.get_traced_memory()[0]
+        tracemalloc.stop()
+    assert kept_bytes < sum(path.stat().st_size for path in tmp_path.iterdir()) + 10 * 4 * LONG

@@ -10,6 +10,7 @@ from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, version_value_bytes
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.changes cimport Change, PARTIAL
 from fastkv._core.redis.connection.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.declared_slot cimport declared_slot
 from fastkv._core.redis.slices cimport borrow, empty, is_option, nothing
@@ -74,6 +75,12 @@ cdef inline Value count_read(Context c, Key key, Value value):
     if c.footprint is not None:
         c.footprint.add_read(c.db, key_bytes(key))
     return value
+
+
+cdef bint is_written_by_request(Context c, Key key) noexcept:
+    """Return whether the request logs a key's whole value in any case."""
+    cdef Change* change = c.workspace.changes.find(internal(c, key))
+    return change != NULL and change.is_pending and change.kind != PARTIAL
 
 
 cdef object denied(const Denial* denial, bytes start, bytes end):
@@ -216,7 +223,7 @@ cdef class Context:
         return self.workspace.set(key, key_type, data, lease, True)
 
     cdef int set_lease(self, Key key, Value value, uint64_t lease) except -1:
-        if self.workspace.should_edit(value, 0):
+        if self.workspace.should_edit(value, 0) and not is_written_by_request(self, key):
             return self.workspace.edit(self.writable(key), value, 0, empty(), lease)
         return self.update(key, value.key_type, value.stored, lease)
 

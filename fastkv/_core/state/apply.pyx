@@ -612,6 +612,11 @@ cdef class Table(Keyspace):
         return self.hash_before if self.is_applying else self.hash_now()
 
     @property
+    def undigested_bytes(self):
+        """What reading `state_hash` would digest."""
+        return self.effects.editor.undigested_bytes
+
+    @property
     def compact_revision(self):
         """The revision of the last COMPACT, or 0. Only the etcd API honours it."""
         return self.compaction.revision

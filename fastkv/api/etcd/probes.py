@@ -53,7 +53,7 @@ def livez(context: Context, request: GatewayRequest) -> None:
 
 def readyz(context: Context, request: GatewayRequest) -> None:
     """Handle `GET /readyz` with the checks of the HTTP port, and `GET /readyz/CHECK` with one of etcd's."""
-    checks = context.service.reports.health()["checks"]
+    checks = context.service.status().checks
     etcd_checks = {name: all(checks[each] for each in sources) for name, sources in READY_CHECKS.items()}
     if name := request.path.decode().removeprefix("/readyz").removeprefix("/"):
         _report({name: etcd_checks[name]}, request)

@@ -124,8 +124,9 @@ def health(context: Context, request: Request) -> None:
 def readyz(context: Context, request: Request) -> None:
     """Handle `GET /readyz`, the readiness probe: respond with 503 and the failed checks if the node cannot serve."""
     Params(request.query, ())
-    report = context.service.reports.health()
-    _respond_health(request, report, {"status": report["status"], "checks": report["checks"]})
+    checks = context.service.status().checks
+    report = {"status": "ok" if all(checks.values()) else "unavailable", "checks": checks}
+    _respond_health(request, report, report)
 
 
 def livez(context: Context, request: Request) -> None:

@@ -42,7 +42,7 @@ MAX_QUEUED_BYTES = 32 << 20
 """Above this size, the queue is drained regardless of the limit per iteration."""
 MAX_COLLECTED_BYTES = 64 << 20
 """The events that one iteration encodes for all groups together."""
-EDITED_VALUES_BYTES = 16 << 20
+EDITED_VALUES_BYTES = 32 << 20
 """The edited strings that a watch keeps while it catches up, because the history has only their differences."""
 PROGRESS_TURNS = 40
 """Watches get their progress notifications in this many turns, so that events never wait behind all of them."""
@@ -357,6 +357,7 @@ class WatchRegistry:
         """Deliver the next chunk of history. Return how many chunks that counts as."""
         past = watch.watch_filter.new_group()
         values = watch.values = watch.values or EditedValues(self._machine.history.find_in_memory)
+        searches = values.searches
         revision = past.catch_up(changes.history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES, values)
         if revision == watch.delivered_revision and not past.stopped_at:        # the remaining revisions have no events
             revision = changes.last
@@ -364,17 +365,17 @@ class WatchRegistry:
             self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
         else:
             watch.delivered_revision = revision
-        if not past.stopped_at:
-            values.trim(EDITED_VALUES_BYTES)
-            return 1 + len(events) // (2 * CATCH_UP_CHUNK_BYTES)
-        if values.missing is not None and past.stopped_at <= self._machine.table.history.compacted:
+        values.trim(EDITED_VALUES_BYTES, watch.delivered_revision)
+        if values.missing is not None:
             self._load_value(watch, values, values.missing, past.stopped_at - 1)
-        else:                   # the history has omitted a value that the watch needs
+        elif past.stopped_at:   # the history has omitted a previous value that the watch wants
             self._terminate(watch, Status.COMPACTED, past.stopped_at)
+        elif values.searches == searches:
+            return 1 + len(events) // (2 * CATCH_UP_CHUNK_BYTES)
         return CATCH_UP_CHUNKS_PER_ITERATION
 
     def _load_value(self, watch: Watch, values: EditedValues, key: bytes, revision: int) -> None:
-        """Pause a watch until the files have supplied the record that a key had before it was edited."""
+        """Pause a watch until the history has supplied the record that a key had before it was edited."""
 
         def loaded(result: tuple[int, int, bytes]) -> None:
             status, oldest, record = result
@@ -386,8 +387,14 @@ class WatchRegistry:
             else:
                 self._terminate(watch)
 
-        watch.is_loading = True
-        self._machine.history.find(key, revision, lambda later: loaded((Status.COMPACTED, later, b"")), loaded)
+        def read_at(revision: int) -> None:
+            if revision < table.history.compacted:
+                self._machine.history.find(key, revision, read_at, loaded)
+            else:
+                loaded(table.get_as_of(key, revision))
+
+        table, watch.is_loading = self._machine.table, True
+        read_at(revision)
 
     def _join(self, watch: Watch) -> None:
         group = self._groups.get(watch.watch_filter)

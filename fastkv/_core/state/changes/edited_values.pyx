@@ -23,11 +23,15 @@ cdef class EditedValues:
         cdef bytes before, after, key = key_bytes(Key(edit.key, edit.key_len))
         before, after = self.latest.get(key, (None, None))
         if before is None or not has_revision(after, edit.revision):
-            before = after if has_revision(after, record_mod_revision(edit.prev)) else self.find(key, edit.revision - 1)
+            before = after
+            if not has_revision(before, record_mod_revision(edit.prev)):
+                self.searches += 1
+                before = self.find(key, edit.revision - 1)
             if before is None:
                 self.missing = key
                 return False
             after = record_after(edit, record_value(before, len(before)))
+            self.latest.pop(key, None)
             self.latest[key] = before, after
         out[0] = edit[0]
         out.prev, out.prev_len = <const uint8_t*>before, <uint32_t>len(before)
@@ -40,13 +44,16 @@ cdef class EditedValues:
         self.latest[self.missing] = None, record
         self.missing = None
 
-    def trim(self, Py_ssize_t limit_bytes):
-        """Discard the records of the keys that were edited first, until the others have at most `limit_bytes`."""
+    def trim(self, Py_ssize_t limit_bytes, uint64_t delivered):
+        """Keep about `limit_bytes` of the most recently edited keys, and what the changes after `delivered` need."""
         cdef Py_ssize_t nbytes = 0
+        cdef bytes after
         for key in list(reversed(self.latest)):
             after = self.latest[key][1]
-            nbytes += len(after)
-            if nbytes == len(after) or nbytes <= limit_bytes:       # one is no larger than the event that it is for
+            if record_mod_revision(after) > delivered:
+                continue
+            if nbytes < limit_bytes:
                 self.latest[key] = None, after
             else:
                 del self.latest[key]
+            nbytes += len(after)

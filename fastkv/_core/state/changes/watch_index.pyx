@@ -71,15 +71,16 @@ cdef class WatchGroup:
     def catch_up(self, History history not None, uint64_t after, Py_ssize_t limit_bytes, EditedValues values=None):
         """Collect the matching events after revision `after`, and return the last revision covered.
 
-        That is the newest revision, or an earlier one if `limit_bytes` of history have been scanned. It is the
-        one before `stopped_at` if that gets set.
+        That is the newest revision, or an earlier one if `limit_bytes` of history have been scanned or `values`
+        has searched. It is the one before `stopped_at` if that gets set.
         """
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
         cdef Py_ssize_t nbytes, passed = 0, complete_bytes = 0
+        cdef Py_ssize_t searches = 0 if values is None else values.searches
         while next_record(history, &position, &event):
             if event.revision != after:
-                if passed >= limit_bytes:
+                if passed >= limit_bytes or values is not None and values.searches != searches:
                     break
                 after, complete_bytes = event.revision, self.out.length
             passed += event_bytes(&event, True)
