@@ -81,3 +81,8 @@ def maximum_of(limits, Limit limit):
     """Return the maximum of a limit that derives from the `RequestLimits`."""
     cdef Limits fields = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, True, UINT8_MAX)
     return allowed(&fields, limit)
+
+
+def max_changed_keys(limits):
+    """Return how many keys one request can change at most, however short they are."""
+    return limits.memory_bytes // change_memory(1, 0)

@@ -3,8 +3,8 @@
 `_delete_pages` walks the range. A page is deleted in one of two ways:
 
 * `delete_each_key` deletes only the keys that the range had at the start, each with its own write.
-* `delete_in_batches` deletes the part of the range that the page covers, with one write. That is faster, but it also
-  deletes keys that were created meanwhile.
+* `delete_in_batches` deletes the part of the range that several pages cover, with one write. That is faster, but it
+  also deletes keys that were created meanwhile.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from fastkv.wire.requests import Delete, DeleteRange, Range
 
 PAGE_KEYS = 256
 """The maximum number of deletes in flight on one shard for one request."""
+BATCH_KEY_BYTES = 4 << 20
+"""A batch ends with the page at which its keys and their headers reach this size."""
 MAX_ATTEMPTS = 16
 """For a key that is written between each read and its conditional delete."""
 RETRY_S = 0.05
@@ -92,19 +94,19 @@ class Tally:
 
 
 async def _delete_pages(
-    store: Store,
+    read_page: Callable[[Range], Awaitable[Page]],
     keys: DeleteRange,
     page_keys: int,
     delete_page: Callable[[Page, DeleteRange], Awaitable[None]],
     patience: Patience,
 ) -> None:
-    """Pass `delete_page` each page, and the part of the range that it covers. Raise the first lasting error."""
+    """Pass `delete_page` each page, and the part of the range that ends with it. Raise the first lasting error."""
     request = Range(keys.start, keys.end, page_keys, keys_only=True, db=keys.db)
     start = keys.start
     progressed_at = patience.now()
     while True:
         try:
-            page = await store.scan(request)
+            page = await read_page(request)
             # The page's last key is left to the next part, because the key after it may be too long for a bound.
             end = _last_key(page) if page.cursor else keys.end
             await delete_page(page, DeleteRange(start, end, keys.db))
@@ -129,8 +131,18 @@ def _last_key(page: Page) -> bytes:
 async def delete_in_batches(store: Store, keys: DeleteRange, patience: Patience) -> None:
     """Delete a range, with as many keys in each write as fit. After a FastKVError, some keys may be deleted."""
 
+    async def skip_pages(request: Range) -> Page:
+        """Return the last page of a batch of `request.limit` keys. A node's pages are much shorter."""
+        left_bytes = BATCH_KEY_BYTES
+        while True:
+            page = await store.scan(request)
+            left_bytes -= len(page.encoded)
+            if not page.cursor or page.count >= request.limit or left_bytes <= 0:
+                return page
+            request = replace(request, limit=request.limit - page.count, cursor=page.cursor)
+
     async def delete(part: DeleteRange, batch_keys: int) -> None:
-        await _delete_pages(store, part, batch_keys, lambda _, batch: delete_batch(batch, batch_keys), patience)
+        await _delete_pages(skip_pages, part, batch_keys, lambda _, batch: delete_batch(batch, batch_keys), patience)
 
     async def delete_batch(batch: DeleteRange, batch_keys: int) -> None:
         if batch.start == batch.end:
@@ -170,7 +182,7 @@ async def delete_each_key(store: Store, keys: DeleteRange, tally: Tally, *, only
             # A caller may continue after another error, but this write could still be applied after its response.
             raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
 
-    await _delete_pages(store, keys, PAGE_KEYS, delete_page, NO_RETRIES)
+    await _delete_pages(store.scan, keys, PAGE_KEYS, delete_page, NO_RETRIES)
 
 
 async def _delete_unless_recreated(store: Store, request: Delete, scanned: Record) -> WriteResult | None:

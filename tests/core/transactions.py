@@ -41,8 +41,9 @@ def lease(op: int, lease_id: int = 0, ttl_ms: int = 0) -> tuple[int, bytes]:
     return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", struct.pack("<QQQ", op, lease_id, ttl_ms))
 
 
-def time(now_ms: int, most: int | None = None) -> tuple[int, bytes]:
-    return Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + (b"" if most is None else most.to_bytes(4, "little"))
+def time(now_ms: int, most: int | None = None, grace_ms: int = 0) -> tuple[int, bytes]:
+    body = struct.pack("<QII", now_ms, most or 0, grace_ms)
+    return Kind.ENTRY_TIME, body[: 16 if grace_ms else 8 if most is None else 12]
 
 
 class Harness(Stored):

@@ -137,6 +137,17 @@ def test_only_the_due_keys_that_one_entry_expires_are_fetched() -> None:
     assert left
 
 
+def test_leases_and_keys_are_fetched_in_the_order_of_their_deadlines() -> None:
+    machine, rng = Harness(is_cold=lambda key: True), random.Random(1)
+    apply(machine, time(1000), *(lease(LeaseOp.GRANT, ttl_ms=rng.randint(1, 9)) for _ in range(20)))
+    fields = [*range(2, 22), *(TTL_FLAG | rng.randint(1, 9) for _ in range(20))]
+    apply(machine, *(ending(b"%d" % number, field) for number, field in enumerate(fields)))
+    left = set(dict(machine.contents()))
+    while left:
+        left -= fetched_for(machine, time(1080, 7))
+        assert left == set(dict(machine.contents()))
+
+
 def test_ranges_are_fetched() -> None:
     machine = Harness(is_cold=lambda key: True)
     apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d")))

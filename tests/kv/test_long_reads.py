@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
 
 import pytest
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.state.transaction import read_txn
+from fastkv._core.state.views.frozen import FrozenKeyspace
 from fastkv.kv import long_reads
 from fastkv.wire.transactions import encode_reads
 from tests.kv.lmdb_machine import Machine, delete_range
@@ -52,6 +54,23 @@ def test_later_changes_are_invisible(opened, kind, seed):
         slices += 1
     assert outcome == [expected]
     assert slices > 1
+
+
+def test_missing_keys_need_no_cursor_until_a_checkpoint_starts(opened, monkeypatch):
+    state = Machine(opened)
+    state.apply(put(b"deleted"))
+    state.checkpoint()
+    with closing(opened.store.view()) as view:
+        kind, ranges = type(view), []
+    read = kind.range
+    monkeypatch.setattr(kind, "range", lambda *arguments: ranges.append(arguments[1]) or read(*arguments))
+    steps = encode_reads([b"deleted", b"missing"])
+    expected = read_txn(state.table, steps)
+    with closing(FrozenKeyspace(state.table)) as frozen:
+        state.apply(delete(b"deleted"))
+        assert (read_txn(frozen, steps), ranges) == (expected, [])
+        state.checkpoint()
+        assert (read_txn(frozen, steps), ranges) == (expected, [b"deleted", b"missing"])
 
 
 def test_it_waits_for_the_disk_without_blocking():

@@ -185,7 +185,7 @@ cdef class Table(Keyspace):
 
     def has_deadlines(self):
         """Return whether any key or lease will expire."""
-        return self.leases.heap_count > 0
+        return self.leases.next_expiry() != NULL
 
     def find_first_timer(self):
         """Make `first_timer_ms` exact, unless an entry has paused. This may read a few pages of the store."""
@@ -210,7 +210,8 @@ cdef class Table(Keyspace):
             return Status.FUTURE_REVISION, self.revision, b""
         if revision < self.history.compacted:
             return Status.COMPACTED, self.history.compacted, b""
-        if (replaced := self.history.record_at(key, revision, self.get)) is not None:
+        is_unchanged = 0 < self.peek_mod_revision(key) <= revision      # saves visiting all later changes
+        if not is_unchanged and (replaced := self.history.record_at(key, revision, self.get)) is not None:
             return replaced
         if (record := self.get(key)) is None:
             return Status.KEY_NOT_FOUND, revision, b""

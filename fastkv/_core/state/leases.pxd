@@ -1,7 +1,7 @@
 # Expiry: leases, which clients keep alive, and keys with their own TTL. See leases.pyx.
 #
-#   min-heap by deadline ──► Lease ──► ExpiringKey ──► ExpiringKey ──► …      keys attached to the lease
-#                        └─► ExpiringKey                                      a key with its own TTL
+#   lease_heap ──► Lease ──► ExpiringKey ──► ExpiringKey ──► …      keys attached to the lease
+#   key_heap ────► ExpiringKey                                      a key with its own TTL
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
@@ -15,11 +15,18 @@ cpdef enum:
     LARGE_LEASE_KEYS = 4096               # the records of more keys are fetched in parts, while they are deleted
 
 
-# The first member of every struct in the heap.
+# The first member of every struct in a heap.
 cdef struct Expiry:
     uint64_t deadline
     uint32_t position                  # 1-based heap position; 0 if not in the heap
     bint is_lease
+
+
+# A min-heap by deadline.
+cdef struct Heap:
+    Expiry** items                  # 1-based; the children of position p are 2p and 2p + 1
+    uint32_t count
+    uint32_t capacity
 
 
 cdef struct Lease:
@@ -63,9 +70,7 @@ cdef inline Py_ssize_t expiry_weight(const Expiry* expiry) noexcept nogil:
 
 
 cdef class Leases:
-    cdef Expiry** heap              # 1-based; the children of position p are 2p and 2p + 1
-    cdef uint32_t heap_count
-    cdef uint32_t heap_capacity
+    cdef Heap key_heap
     cdef ExpiringKey** key_table    # hash table by key
     cdef size_t key_buckets
     cdef readonly Py_ssize_t expiring_key_count
@@ -84,6 +89,7 @@ cdef class Leases:
     cdef WriteBuffer dropped        # IDs of checkpointed leases that have since been removed
     cdef bint time_changed          # changed since the last checkpoint
     cdef Py_ssize_t[256] db_counts  # `expiring_key_count` by database
+    cdef Heap lease_heap            # separate, so that a grace period finds the overdue leases without visiting keys
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil
     cdef void set_offset(self, int64_t offset_ms) noexcept nogil
@@ -113,8 +119,5 @@ cdef class Leases:
     cdef list keys_expiring_by(self, uint64_t time_ms, uint32_t limit)
 
     cdef ExpiringKey* find_key(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    cdef int heap_push(self, Expiry* expiry) except -1
-    cdef void heap_remove(self, Expiry* expiry) noexcept nogil
-    cdef void sift(self, uint32_t position) noexcept nogil
     cdef int grow_keys(self) except -1
     cdef int grow_leases(self) except -1

@@ -94,22 +94,99 @@ cdef int compare_ids(const void* a, const void* b) noexcept nogil:
     return (first > second) - (first < second)
 
 
-cdef void sift_up(Expiry** heap, uint32_t* positions, uint32_t hole, uint32_t position) noexcept nogil:
-    """Insert `position` into `positions`, a heap of positions in `heap`, at `hole` or above."""
-    while hole > 1 and precedes(heap[position], heap[positions[hole // 2]]):
-        positions[hole] = positions[hole // 2]
+cdef inline Expiry* earlier(Expiry* a, Expiry* b) noexcept nogil:
+    """Return the one that expires first. Either may be NULL."""
+    return a if b == NULL or a != NULL and precedes(a, b) else b
+
+
+cdef inline Expiry* first_of(const Heap* heap) noexcept nogil:
+    return heap.items[1] if heap.count else NULL
+
+
+cdef int heap_push(Heap* heap, Expiry* expiry) except -1:
+    cdef uint32_t capacity
+    cdef Expiry** grown
+    if heap.count + 1 >= heap.capacity:
+        capacity = 2 * heap.capacity if heap.capacity else FIRST_BUCKETS
+        grown = <Expiry**>realloc(heap.items, capacity * sizeof(Expiry*))
+        if grown == NULL:
+            raise MemoryError(f"out of memory allocating {capacity} deadlines")
+        heap.items, heap.capacity = grown, capacity
+    heap.count += 1
+    heap.items[heap.count] = expiry
+    sift(heap, heap.count)
+    return 0
+
+
+cdef void heap_remove(Heap* heap, Expiry* expiry) noexcept nogil:
+    cdef uint32_t position = expiry.position
+    cdef Expiry* last = heap.items[heap.count]
+    heap.count -= 1
+    expiry.position = 0
+    if last != expiry:
+        heap.items[position] = last
+        sift(heap, position)
+
+
+cdef void sift(Heap* heap, uint32_t position) noexcept nogil:
+    """Move the element at `position` up or down to restore the heap order."""
+    cdef Expiry** items = heap.items
+    cdef Expiry* expiry = items[position]
+    cdef uint32_t below, further, count = heap.count
+    while position > 1 and precedes(expiry, items[position // 2]):
+        items[position] = items[position // 2]
+        items[position].position = position
+        position //= 2
+    while True:
+        below = 2 * position
+        for further in range(2 * below, min(2 * below + 4, count + 1)):
+            prefetch(items[further])
+        if below < count and precedes(items[below + 1], items[below]):
+            below += 1
+        if below > count or not precedes(items[below], expiry):
+            break
+        items[position] = items[below]
+        items[position].position = position
+        position = below
+    items[position] = expiry
+    expiry.position = position
+
+
+cdef void sift_candidate(Expiry** items, uint32_t hole, Expiry* expiry) noexcept nogil:
+    """Insert a candidate at `hole` or above. Its `position` remains that in its own heap."""
+    while hole > 1 and precedes(expiry, items[hole // 2]):
+        items[hole] = items[hole // 2]
         hole //= 2
-    positions[hole] = position
+    items[hole] = expiry
+
+
+cdef inline void add_candidate(Heap* candidates, const Heap* heap, size_t position, uint64_t time_ms) noexcept nogil:
+    """Add the element at a position of `heap`, if there is one and it expires by `time_ms`."""
+    if position <= heap.count and heap.items[position].deadline <= time_ms:
+        candidates.count += 1
+        sift_candidate(candidates.items, candidates.count, heap.items[position])
+
+
+cdef Expiry* pop_candidate(Heap* candidates) noexcept nogil:
+    """Remove the first: move the hole down to a leaf, then sift the last element up from there."""
+    cdef Expiry** items = candidates.items
+    cdef Expiry* first = items[1]
+    cdef uint32_t hole = 1, count = candidates.count
+    while 2 * hole < count:
+        hole = 2 * hole + (2 * hole + 1 < count and precedes(items[2 * hole + 1], items[2 * hole]))
+        items[hole // 2] = items[hole]
+    sift_candidate(items, hole, items[count])
+    candidates.count -= 1
+    return first
 
 
 cdef class Leases:
     """Leases, expiring keys and the cluster time."""
 
     def __cinit__(self):
-        self.heap = NULL
+        self.key_heap = self.lease_heap = Heap(NULL, 0, 0)
         self.key_table = NULL
         self.leases = NULL
-        self.heap_count = self.heap_capacity = 0
         self.key_buckets = self.lease_buckets = 0
         self.expiring_key_count = self.count = 0
         self.time_ms = self.digest = 0
@@ -136,7 +213,8 @@ cdef class Leases:
                 lease = self.leases[bucket]
                 self.leases[bucket] = lease.chained
                 free(lease)
-        free(self.heap)
+        free(self.key_heap.items)
+        free(self.lease_heap.items)
         free(self.key_table)
         free(self.leases)
         free(self.changed)
@@ -147,8 +225,8 @@ cdef class Leases:
             self.digest += digest_time(time_ms, self.offset_ms) - digest_time(self.time_ms, self.offset_ms)
             self.time_ms = time_ms
             self.time_changed = True
-            while self.heap_count and self.heap[1].is_lease and self.heap[1].deadline == 0:
-                self.keep_alive(<Lease*>self.heap[1])
+            while self.lease_heap.count and self.lease_heap.items[1].deadline == 0:
+                self.keep_alive(<Lease*>self.lease_heap.items[1])
 
     cdef void set_offset(self, int64_t offset_ms) noexcept nogil:
         self.digest += digest_time(self.time_ms, offset_ms) - digest_time(self.time_ms, self.offset_ms)
@@ -178,7 +256,7 @@ cdef class Leases:
         memcpy(entry_key(entry), key, key_len)
         if lease == NULL:
             try:
-                self.heap_push(&entry.expiry)
+                heap_push(&self.key_heap, &entry.expiry)
             except MemoryError:
                 free(entry)
                 raise
@@ -218,7 +296,7 @@ cdef class Leases:
         if entry == NULL:
             return
         if entry.lease == NULL:
-            self.heap_remove(&entry.expiry)
+            heap_remove(&self.key_heap, &entry.expiry)
         else:
             entry.lease.count -= 1
             entry.lease.key_bytes -= key_len
@@ -280,7 +358,7 @@ cdef class Leases:
         lease.ttl_ms = ttl_ms
         lease.owner = owner
         try:
-            self.heap_push(&lease.expiry)
+            heap_push(&self.lease_heap, &lease.expiry)
         except MemoryError:
             free(lease)
             raise
@@ -298,7 +376,7 @@ cdef class Leases:
         self.digest -= digest_of(lease)
         lease.expiry.deadline = deadline
         mark_changed(self, lease)
-        self.sift(lease.expiry.position)
+        sift(&self.lease_heap, lease.expiry.position)
         self.digest += digest_of(lease)
 
     cdef void make_pausable(self, Lease* lease) noexcept nogil:
@@ -326,10 +404,10 @@ cdef class Leases:
 
     cdef Py_ssize_t postpone_overdue(self, uint32_t grace_ms) except -1:
         cdef WriteBuffer overdue = WriteBuffer()
-        cdef Py_ssize_t at, visited = find_overdue(self, 1, overdue)
+        cdef Py_ssize_t at, count = find_overdue(&self.lease_heap, 1, self.time_ms, overdue)
         for at in range(0, overdue.length, 8):
             self.set_deadline(self.find(load_u64(overdue.data + at)), self.time_ms + grace_ms)
-        return visited * VISIT_WORK
+        return count * VISIT_WORK
 
     cdef int remove(self, Lease* lease) except -1:
         cdef Lease** link = &self.leases[bucket_of(lease.lease_id, self.lease_buckets)]
@@ -338,7 +416,7 @@ cdef class Leases:
         while link[0] != lease:
             link = &link[0].chained
         link[0] = lease.chained
-        self.heap_remove(&lease.expiry)
+        heap_remove(&self.lease_heap, &lease.expiry)
         unmark_changed(self, lease)
         self.count -= 1
         self.pausable_count -= lease.is_pausable
@@ -375,27 +453,24 @@ cdef class Leases:
                 link = &lease.chained
         return 0
 
-    # -- the heap ----------------------------------------------------------------------------------------------------
+    # -- the order of expiry -----------------------------------------------------------------------------------------
 
     cdef Expiry* next_expiry(self) noexcept nogil:
-        return self.heap[1] if self.heap_count else NULL
+        return earlier(first_of(&self.lease_heap), first_of(&self.key_heap))
 
     cdef list keys_expiring_by(self, uint64_t time_ms, uint32_t limit):
-        """Traverse the heap in order without modifying it, keeping the candidate positions in a small second heap."""
-        cdef uint32_t[MAX_EXPIRED_PER_ENTRY + 2] positions
-        cdef uint32_t count = 0, position, at, first = 1, last = 1
+        """Traverse both heaps in order without modifying them, keeping the candidates in a small third heap."""
+        cdef (Expiry*)[MAX_EXPIRED_PER_ENTRY + 3] items
+        cdef Heap candidates = Heap(&items[0], 0, MAX_EXPIRED_PER_ENTRY + 3)
         cdef list keys = []
         cdef Py_ssize_t weight = 0
         cdef Expiry* expiry
+        cdef Heap* heap
         time_ms = max(time_ms, self.time_ms)
-        while weight < limit and count < MAX_EXPIRED_PER_ENTRY:
-            for position in range(first, min(last, self.heap_count) + 1):
-                if self.heap[position].deadline <= time_ms:
-                    count += 1
-                    sift_up(self.heap, positions, count, position)
-            if not count:
-                break
-            expiry, first, last = self.heap[positions[1]], 2 * positions[1], 2 * positions[1] + 1
+        add_candidate(&candidates, &self.lease_heap, 1, time_ms)
+        add_candidate(&candidates, &self.key_heap, 1, time_ms)
+        while candidates.count and weight < limit and candidates.count + 1 < candidates.capacity:
+            expiry = pop_candidate(&candidates)
             if expiry.is_lease and (<Lease*>expiry).count > LARGE_LEASE_KEYS:
                 break
             weight += expiry_weight(expiry)
@@ -404,68 +479,18 @@ cdef class Leases:
             else:
                 keys.append(PyBytes_FromStringAndSize(
                     <const char*>entry_key(<ExpiringKey*>expiry), (<ExpiringKey*>expiry).key_len))
-            at = 1                  # move the hole down to a leaf, then sift the last element up from there
-            while 2 * at < count:
-                at = 2 * at + (
-                    2 * at + 1 < count and precedes(self.heap[positions[2 * at + 1]], self.heap[positions[2 * at]]))
-                positions[at // 2] = positions[at]
-            sift_up(self.heap, positions, at, positions[count])
-            count -= 1
+            heap = &self.lease_heap if expiry.is_lease else &self.key_heap
+            add_candidate(&candidates, heap, 2 * <size_t>expiry.position, time_ms)
+            add_candidate(&candidates, heap, 2 * <size_t>expiry.position + 1, time_ms)
         return keys
-
-    cdef int heap_push(self, Expiry* expiry) except -1:
-        cdef uint32_t capacity
-        cdef Expiry** grown
-        if self.heap_count + 1 >= self.heap_capacity:
-            capacity = 2 * self.heap_capacity if self.heap_capacity else FIRST_BUCKETS
-            grown = <Expiry**>realloc(self.heap, capacity * sizeof(Expiry*))
-            if grown == NULL:
-                raise MemoryError(f"out of memory allocating {capacity} deadlines")
-            self.heap, self.heap_capacity = grown, capacity
-        self.heap_count += 1
-        self.heap[self.heap_count] = expiry
-        expiry.position = self.heap_count
-        self.sift(expiry.position)
-        return 0
-
-    cdef void heap_remove(self, Expiry* expiry) noexcept nogil:
-        cdef uint32_t position = expiry.position
-        cdef Expiry* last = self.heap[self.heap_count]
-        self.heap_count -= 1
-        expiry.position = 0
-        if last != expiry:
-            self.heap[position] = last
-            last.position = position
-            self.sift(position)
-
-    cdef void sift(self, uint32_t position) noexcept nogil:
-        """Move the element at `position` up or down to restore the heap order."""
-        cdef Expiry* expiry = self.heap[position]
-        cdef uint32_t below, further
-        while position > 1 and precedes(expiry, self.heap[position // 2]):
-            self.heap[position] = self.heap[position // 2]
-            self.heap[position].position = position
-            position //= 2
-        while True:
-            below = 2 * position
-            for further in range(2 * below, min(2 * below + 4, self.heap_count + 1)):
-                prefetch(self.heap[further])
-            if below < self.heap_count and precedes(self.heap[below + 1], self.heap[below]):
-                below += 1
-            if below > self.heap_count or not precedes(self.heap[below], expiry):
-                break
-            self.heap[position] = self.heap[below]
-            self.heap[position].position = position
-            position = below
-        self.heap[position] = expiry
-        expiry.position = position
 
     # -- Python interface ----------------------------------------------------------------------------------------------
 
     @property
     def earliest_ms(self):
         """The earliest deadline, or None."""
-        return self.heap[1].deadline if self.heap_count else None
+        cdef Expiry* first = self.next_expiry()
+        return None if first == NULL else first.deadline
 
     def count_expiring_keys(self):
         """Return the number of expiring keys in each database that has any."""
@@ -619,13 +644,13 @@ cdef inline void unmark_changed(Leases leases, Lease* lease) noexcept nogil:
         lease.changed_at = 0
 
 
-cdef Py_ssize_t find_overdue(Leases leases, size_t position, WriteBuffer found) except -1:
-    """Append the IDs of the overdue leases in a subtree of the heap. Return the number of its overdue elements."""
-    if position > leases.heap_count or leases.heap[position].deadline > leases.time_ms:
+cdef Py_ssize_t find_overdue(const Heap* leases, size_t position, uint64_t time_ms, WriteBuffer found) except -1:
+    """Append the IDs of the overdue leases in a subtree, and return their number."""
+    if position > leases.count or leases.items[position].deadline > time_ms:
         return 0
-    if leases.heap[position].is_lease:
-        found.put_u64((<Lease*>leases.heap[position]).lease_id)
-    return 1 + find_overdue(leases, 2 * position, found) + find_overdue(leases, 2 * position + 1, found)
+    found.put_u64((<Lease*>leases.items[position]).lease_id)
+    position *= 2
+    return 1 + find_overdue(leases, position, time_ms, found) + find_overdue(leases, position + 1, time_ms, found)
 
 
 def stored_offset_ms(record):

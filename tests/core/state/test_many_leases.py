@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from fastkv._core.codes import MANY_LEASES_MIN_VERSION, MAX_KEY_BYTES, OLD_LEASES, Kind, LeaseOp, Status
@@ -11,7 +13,8 @@ from fastkv._core.state.apply import Table
 from fastkv._core.state.leases import LISTED_LEASE, MAX_EXPIRED_PER_ENTRY
 from fastkv.codec.record import TTL_FLAG
 from tests.core.tables import apply, batch_of
-from tests.core.transactions import lease, status_of, time
+from tests.core.transactions import Harness, lease, status_of, time
+from tests.seeds import seeds
 
 GRANT = lease(LeaseOp.GRANT, ttl_ms=1000)
 
@@ -64,6 +67,36 @@ def test_a_long_key_counts_as_several_when_it_expires() -> None:
     puts = [(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, lease=TTL_FLAG | 10)) for key in keys]
     apply(table, [time(1), *puts, time(20, 16)])
     assert table.key_count == 1
+
+
+def put(key: bytes, lease_field: int) -> tuple[int, bytes]:
+    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, lease=lease_field)
+
+
+def test_a_grace_period_visits_only_the_overdue_leases() -> None:
+    def work(count: int) -> int:
+        table = Table({}.get)
+        keys = [put(b"%05d" % number, TTL_FLAG | 10) for number in range(count)]
+        apply(table, [time(1), GRANT, *[lease(LeaseOp.GRANT, ttl_ms=9000)] * count, *keys])
+        table.work = 0
+        apply(table, [time(2000, 5, grace_ms=50)], 2 * count + 3)
+        assert (table.key_count, table.leases.summarize_lease(2)) == (count - 5, (1000, 2050, 0))
+        return table.work
+
+    assert work(1000) == work(10)
+
+
+@pytest.mark.parametrize("seed", seeds(20, quick=4))
+def test_leases_and_keys_expire_in_the_order_of_the_reference(seed: int) -> None:
+    """Many deadlines are equal, and each entry expires only a few, so the order decides what remains."""
+    rng, harness = random.Random(seed), Harness()
+    harness.apply([time(1)])
+    for now_ms in range(2, 60):
+        entries = [lease(LeaseOp.GRANT, ttl_ms=rng.randrange(1, 9)) for _ in range(rng.randrange(3))]
+        fields = [each[0] for each in harness.table.leases.list_leases()] + [TTL_FLAG | ms for ms in range(1, 9)]
+        entries += [put(rng.randbytes(1), rng.choice(fields)) for _ in range(4)]
+        harness.apply([*entries, time(now_ms, rng.randrange(1, 6), grace_ms=rng.choice([0, 0, 3]))])
+        harness.check()
 
 
 def test_the_table_of_expiring_keys_grows_by_one_bucket_at_a_time() -> None:

@@ -63,6 +63,8 @@ cdef class FrozenKeyspace(Keyspace):
             record[0], nbytes[0] = record_bytes(found), found.nbytes
             return not found.deleted
         if not self.fetch(key, key_len, record, nbytes):
+            if self.table.active is self.view.newer:        # no later deletion can have reached the store
+                return False
             record[0] = NULL
         return self.view.confirm_stored(key, key_len, self.revision, record, nbytes)
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from fastkv._core.codes import Status
+from fastkv._core.limits import max_changed_keys
 from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.commands.databases import DIRECT_FLUSH
 from fastkv.api.redis.command_table import Command, with_session
@@ -65,13 +66,22 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
             raise CommandError(SYNTAX_ERROR)
         if not session.service.capabilities.databases:     # the engine has waited for a read round
             databases = databases[:1]
-        async with session.timeout(Status.OUTCOME_UNKNOWN):
-            is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
+        is_done = False
+        if await _may_fit_one_entry(session, databases):
+            async with session.timeout(Status.OUTCOME_UNKNOWN):
+                is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
     if not is_done:
         await _flush_in_batches(session, databases)
     if (tracker := session.tracker) is not None:
         tracker.invalidate_all()        # this node may not have applied the deletions yet
     return OK
+
+
+async def _may_fit_one_entry(session: Session, databases: Iterable[int]) -> bool:
+    """Return False if the keys are certainly too many. To find that out, every node would read them from its disk."""
+    await session.confirm_state()
+    counts = session.service.status().databases
+    return sum(counts.get(db, 0) for db in databases) <= max_changed_keys(session.service.request_limits)
 
 
 async def _flush_in_batches(session: Session, databases: Iterable[int]) -> None:

@@ -191,6 +191,40 @@ def test_a_flush_halves_a_batch_with_too_many_keys(served, conn, monkeypatch):
         flush_with_failures(served, monkeypatch, "write", Status.TOO_MANY_KEYS, range(100))
 
 
+def record_deletions(monkeypatch) -> list[int]:
+    """Return a list that receives the number of keys that each batch of a flush deletes."""
+    delete, counts = databases._SessionStore.delete, []
+
+    async def record(self, batch):
+        counts.append((result := await delete(self, batch)).number)
+        return result
+
+    monkeypatch.setattr(databases._SessionStore, "delete", record)
+    return counts
+
+
+@pytest.mark.parametrize(
+    ("limit", "value", "batches"), [("MAX_KEYS_PER_ENTRY", 2300, [2299, 201]), ("BATCH_KEY_BYTES", 60_000, [1999, 501])]
+)
+def test_a_batch_of_a_flush_has_several_pages(served, conn, monkeypatch, limit, value, batches):
+    store(conn, [f"{number:04}" for number in range(2500)])
+    monkeypatch.setattr(paged_deletion, limit, value)
+    counts = record_deletions(monkeypatch)
+    served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
+    assert (counts, conn("dbsize")) == (batches, 0)
+
+
+@pytest.mark.parametrize(("command", "batches"), [("flushdb", []), ("flushall", [3, 2])])
+def test_a_flush_of_too_many_keys_does_not_try_one_entry(served, conn, monkeypatch, command, batches):
+    store(conn, list("abc"))
+    store(served.connect("select 1"), list("de"))
+    counts = record_deletions(monkeypatch)
+    monkeypatch.setattr(databases, "DIRECT_FLUSH", b"unknown")
+    monkeypatch.setattr(databases, "max_changed_keys", lambda limits: 3)
+    assert (conn(command), conn("dbsize")) == (OK, 0)
+    assert [count for count in counts if count] == batches
+
+
 def test_a_flush_gives_up_without_progress(served, monkeypatch):
     monkeypatch.setattr(databases, "BATCH_PATIENCE_S", 0)
     with pytest.raises(CommandError, match="UNCERTAIN the flush"):
