@@ -88,7 +88,8 @@ def test_neither_native_writes_nor_redis_commands_starve(number: int) -> None:
     )  # fmt: skip
     began = min(request.called for request in requests_of(world))
     writes = [request for request in requests_of(world) if not request.may_block and not request.is_read]
-    writes.remove(world.redis_clients[0].requests[-1])      # the final check, which reads whole lists from disk
+    for request in world.redis_clients[0].requests[-2:]:    # `empty_lists`, which reads whole lists from disk
+        writes.remove(request)
     assert errors_of(world) == []
     assert len(writes) > 20
     assert max(request.returned - request.called for request in writes) < 500 * MS
