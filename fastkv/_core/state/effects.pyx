@@ -30,10 +30,10 @@ from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
 from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
-from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes, slot_key
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes, record_revision, slot_key
 from fastkv._core.state.memory.prefetch cimport prefetch, prefetch_span
 from fastkv._core.state.pages cimport HEAD_BYTES, PAGE_KEY_BYTES, collection_id, is_private, store_page_key
-from fastkv._core.state.patch cimport apply_patch
+from fastkv._core.state.patch cimport apply_patch, patch_in_place
 from fastkv._core.state.string_editor cimport LONG_STRING_BYTES
 
 cdef enum:
@@ -171,6 +171,18 @@ cdef inline void prefetch_slots(Keyspace keys, Slot** slots, Py_ssize_t count) n
             keys.usage.prefetch_key(page, PAGE_KEY_BYTES)
 
 
+cdef inline bint try_overwrite(Keyspace keys, const Effect* effect, KeyState* old) except -1:
+    """Patch a page where it is, which saves two copies. Return False if that is not possible."""
+    cdef Record* newest = NULL if old.slot == NULL else old.slot.newest
+    if newest == NULL or newest.deleted or record_revision(newest) <= keys.frozen_revision:     # as in `Memtable.put`
+        return False
+    cdef uint8_t* value = record_bytes(newest) + RECORD_HEADER_BYTES
+    if not patch_in_place(value, old.nbytes - RECORD_HEADER_BYTES, effect.data, effect.data_len):
+        return False
+    keys.store_private(effect.key, old, value, old.nbytes - RECORD_HEADER_BYTES)
+    return True
+
+
 cdef int record_notification(Keyspace keys, const Effect* effect, HistoryPosition position) except -1:
     """Store an applied effect's event in the history, which ended at `position` before the effect."""
     cdef Event event
@@ -257,6 +269,8 @@ cdef class EffectsReader:
                 keys.erase(
                     effect.key.at, effect.key.nbytes, &old,
                     Cause.EXPIRED if effect.kind == EFFECT_EXPIRE else Cause.DELETED)
+            return Status.OK
+        if private and effect.flags & IS_PATCH and effect.key.at[2] == b"p" and try_overwrite(keys, effect, &old):
             return Status.OK
         change.value, change.value_len, change.more_len = effect.data, effect.data_len, 0
         if effect.flags & IS_PATCH:

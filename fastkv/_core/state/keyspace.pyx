@@ -78,6 +78,15 @@ cdef inline uint64_t kept_revision(Keyspace keys, bint omitted) noexcept:
     return UINT64_MAX if omitted else keys.newest_view
 
 
+cdef inline bint has_same_usage(const KeyState* old, uint8_t key_type, const Change* change, uint64_t lease) noexcept:
+    """Return whether a collection's new head counts to the live bytes exactly as its old one does."""
+    if not key_type or old.nbytes != RECORD_HEADER_BYTES + <Py_ssize_t>change.value_len or change.more_len:
+        return False
+    return record_type(old.record) == key_type and record_lease(old.record) == lease and (
+        collection_id(old.record + RECORD_HEADER_BYTES, change.value_len)
+        == collection_id(change.value, change.value_len))
+
+
 cdef inline int move_timer(Keyspace keys, Key key, const KeyState* old, uint64_t deadline_ms) except -1:
     """Remember the new timer of a key, or 0, for `finish_entry`."""
     cdef uint64_t old_ms = 0
@@ -451,6 +460,7 @@ cdef class Keyspace:
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len)
         cdef uint64_t created = self.revision + 1, version = 1, old_lease = 0
         cdef bint omitted = count_change(self, old, key.nbytes + nbytes)
+        cdef bint changes_usage = not has_same_usage(old, key_type, change, lease)
         cdef uint8_t* history_copy
         cdef uint8_t* data
         cdef Record* record
@@ -460,7 +470,8 @@ cdef class Keyspace:
             old_lease = record_lease(old.record)
             if record_type(old.record):
                 self.note_dropped(old)
-            self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
+            if changes_usage:
+                self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         else:
             self.count_key(key.at, key.nbytes, 1)
         if self.written_keys is not None:
@@ -486,7 +497,8 @@ cdef class Keyspace:
         if change.more_len:
             memcpy(data + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
         memcpy(history_copy, data, copied_bytes)
-        self.usage.add(key.at, key.nbytes, data, nbytes, 1)
+        if changes_usage:
+            self.usage.add(key.at, key.nbytes, data, nbytes, 1)
         record.digest = digest_record(key.at, key.nbytes, data, nbytes)
         self.data_hash += record.digest - old.digest
         return self.move_lease(key, old_lease, lease)
@@ -506,12 +518,14 @@ cdef class Keyspace:
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + value_len
         if old.record == NULL and value == NULL:
             return 0
-        self.count_key(key.at, key.nbytes, (value != NULL) - (old.record != NULL))
+        cdef bint changes_usage = value == NULL or nbytes != old.nbytes
         self.data_hash -= old.digest
-        self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
+        if changes_usage:
+            self.count_key(key.at, key.nbytes, (value != NULL) - (old.record != NULL))
+            self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         if key.nbytes == len(QUOTAS_KEY) and key_bytes(key) == QUOTAS_KEY:
             self.load_quotas(value, value_len)
-        elif key.nbytes <= len(LOGINS_KEY) + 1 and key_bytes(key).startswith(LOGINS_KEY):
+        elif key.at[2] != b"p" and key.nbytes <= len(LOGINS_KEY) + 1 and key_bytes(key).startswith(LOGINS_KEY):
             self.logins[key_bytes(key)[len(LOGINS_KEY):]] = key_bytes(Key(value, value_len)) if value != NULL else b""
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
@@ -524,10 +538,11 @@ cdef class Keyspace:
         store_record_header(data, max(self.revision, 1), value != NULL, value != NULL, 0, 0)
         record.digest = 0
         if value != NULL:
-            memcpy(data + RECORD_HEADER_BYTES, value, value_len)
+            memmove(data + RECORD_HEADER_BYTES, value, value_len)       # it may have been patched in place
             record.digest = digest_record(key.at, key.nbytes, data, nbytes)
             self.data_hash += record.digest
-            self.usage.add(key.at, key.nbytes, data, nbytes, 1)
+            if changes_usage:
+                self.usage.add(key.at, key.nbytes, data, nbytes, 1)
         return 0
 
     cdef int load_quotas(self, const uint8_t* value, Py_ssize_t value_len) except -1:

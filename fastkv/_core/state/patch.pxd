@@ -23,3 +23,5 @@ cdef int write_patch(
 # Append the patched value. Return False if the patch is invalid for `old`.
 cdef bint apply_patch(
     WriteBuffer out, const uint8_t* old, Py_ssize_t old_len, const uint8_t* patch, Py_ssize_t patch_len) except -1
+# Apply a patch that moves nothing and keeps the length. For any other, change nothing and return False.
+cdef bint patch_in_place(uint8_t* value, Py_ssize_t value_len, const uint8_t* patch, Py_ssize_t patch_len) noexcept

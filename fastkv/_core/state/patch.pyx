@@ -123,6 +123,24 @@ cdef bint apply_patch(
     return True
 
 
+cdef bint patch_in_place(uint8_t* value, Py_ssize_t value_len, const uint8_t* patch, Py_ssize_t patch_len) noexcept:
+    cdef Py_ssize_t at = 0, end = 0
+    while at + SEGMENT_BYTES <= patch_len and end <= value_len:
+        end += load_u32(patch + at)
+        if load_u32(patch + at + 4) != end:
+            return False
+        end += load_u32(patch + at + 8)
+        at += SEGMENT_BYTES + <Py_ssize_t>load_u32(patch + at)
+    if at != patch_len or end != value_len:
+        return False
+    at = 0
+    while at < patch_len:
+        end = load_u32(patch + at + 4)
+        memcpy(value + end - load_u32(patch + at), patch + at + SEGMENT_BYTES, load_u32(patch + at))
+        at += SEGMENT_BYTES + <Py_ssize_t>load_u32(patch + at)
+    return True
+
+
 def make_patch(bytes old not None, bytes new not None):
     """Return the patch that turns `old` into `new`."""
     cdef WriteBuffer out = WriteBuffer()

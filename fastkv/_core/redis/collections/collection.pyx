@@ -45,11 +45,8 @@ cdef class Collection:
     """An open collection. See collection.pxd."""
 
     cdef Tree tree(self, int number):
-        while self.tree_count <= number:
-            add_tree(self, Key(NULL, 0))
-        if number < 2:
-            return self.second if number else self.items
-        return self.third if number == 2 else self.fourth
+        cdef Tree tree = opened_tree(self, number)
+        return add_tree(self, number, nothing()) if tree is None else tree
 
     cdef int save(self) except -1:
         cdef uint8_t[MAX_HEAD_BYTES] buffer
@@ -131,9 +128,16 @@ cdef inline PageStore store_of(Key head, Pages pages):
     return new_store(pages, collection_id(head.at, head.nbytes), last_page(head.at))
 
 
-cdef int add_tree(Collection collection, Key root) except -1:
-    """Open the collection's next tree."""
-    cdef Tree tree = open_root(collection.store, <uint8_t>collection.tree_count, root)
+cdef inline Tree opened_tree(Collection collection, int number):
+    """Return a tree, or None if it is empty and has not been used."""
+    if number < 2:
+        return collection.second if number else collection.items
+    return collection.third if number == 2 else collection.fourth
+
+
+cdef Tree add_tree(Collection collection, int number, Key root):
+    """Open one of the collection's trees."""
+    cdef Tree tree = open_root(collection.store, <uint8_t>number, root)
     if tree.number == 0:
         collection.items = tree
     elif tree.number == 1:
@@ -142,8 +146,8 @@ cdef int add_tree(Collection collection, Key root) except -1:
         collection.third = tree
     else:
         collection.fourth = tree
-    collection.tree_count += 1
-    return 0
+    collection.tree_count = max(collection.tree_count, number + 1)
+    return tree
 
 
 cdef int load(Collection collection, Key head, Pages pages) except -1:
@@ -153,12 +157,15 @@ cdef int load(Collection collection, Key head, Pages pages) except -1:
     collection.is_stored, collection.tree_count = head.at != NULL, 0
     if head.at == NULL:
         collection.store, collection.meta_len = new_store(pages, 0, 0), 0
-        return add_tree(collection, Key(NULL, 0))
+        collection.second = collection.third = collection.fourth = None
+        add_tree(collection, 0, nothing())
+        return 0
     split_head(head, &parts)
     collection.store, collection.meta_len = store_of(head, pages), parts.meta.nbytes
     memcpy(collection.meta, parts.meta.at, parts.meta.nbytes)
     for number in range(parts.tree_count):
-        add_tree(collection, parts.roots[number])
+        if parts.roots[number].nbytes or not number:
+            add_tree(collection, number, parts.roots[number])
     return 0
 
 
@@ -166,10 +173,12 @@ cdef Key encode_head(Collection collection, uint8_t* head) except *:
     """Store the roots of the trees, and encode the head in a buffer of MAX_HEAD_BYTES."""
     cdef Py_ssize_t root_len, room = INLINE_BYTES, nbytes = HEAD_BYTES + 2 + collection.meta_len, end = 0
     cdef int number
+    cdef Tree tree
     store_u16(head + HEAD_BYTES, <uint16_t>collection.meta_len)
     memcpy(head + HEAD_BYTES + 2, collection.meta, collection.meta_len)
     for number in range(collection.tree_count):
-        root_len = collection.tree(number).write_root(head + nbytes + 2, room)
+        tree = opened_tree(collection, number)
+        root_len = 0 if tree is None else tree.write_root(head + nbytes + 2, room)
         store_u16(head + nbytes, <uint16_t>root_len)
         room -= root_len
         nbytes += 2 + root_len

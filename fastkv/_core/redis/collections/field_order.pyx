@@ -22,7 +22,7 @@ cdef enum:
 
 
 cdef inline bint has_order(Collection fields) noexcept:
-    return fields.tree_count > ORDER and fields.fourth.count != 0
+    return fields.fourth is not None and fields.fourth.count != 0
 
 
 cdef inline int bytes_per_rank(Py_ssize_t count) noexcept:

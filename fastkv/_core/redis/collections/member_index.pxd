@@ -12,7 +12,7 @@ cdef enum:
 
 
 cdef inline bint has_index(Collection zset) noexcept:
-    return zset.tree_count > INDEX and zset.second.count != 0
+    return zset.second is not None and zset.second.count != 0
 
 
 # Return a path for `put_member`. If that has `found` the member, set `score`.

@@ -8,7 +8,7 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.cursor cimport load_partial, load_u16
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.limits cimport Limit
 from fastkv._core.redis.collections.tree_node cimport (
@@ -17,7 +17,7 @@ from fastkv._core.redis.collections.tree_node cimport (
     corrupt, encode_item, load_number, new_node, store_number,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing, skip
-from fastkv._core.state.pages cimport load_big_endian
+from fastkv._core.state.pages cimport load_big_endian, swap_bytes
 
 cdef enum:
     MAX_INLINE_INNER_BYTES = 256    # a head is logged for each command, and a page once per entry
@@ -251,11 +251,13 @@ cdef inline Key value_of(Tree tree, const uint8_t* item) except *:
 
 # -- searching ---------------------------------------------------------------------------------------------------------
 
+cdef inline uint64_t first_bytes(const uint8_t* key, Py_ssize_t nbytes) noexcept:
+    """Return the first 8 bytes of a key, padded with zeros. If these numbers differ, they sort as the keys do."""
+    return load_big_endian(key) if nbytes >= 8 else swap_bytes(load_partial(key, nbytes))
+
+
 cdef inline int compare_bytes(const uint8_t* left, Py_ssize_t left_len, Key right) noexcept:
-    cdef int order
-    if left_len >= 8 and right.nbytes >= 8 and load_u64(left) != load_u64(right.at):     # decides for hashes and scores
-        return 1 if load_big_endian(left) > load_big_endian(right.at) else -1
-    order = memcmp(left, right.at, min(left_len, right.nbytes))
+    cdef int order = memcmp(left, right.at, min(left_len, right.nbytes))
     if order:
         return 1 if order > 0 else -1
     return (left_len > right.nbytes) - (left_len < right.nbytes)
@@ -278,13 +280,15 @@ cdef int compare(Tree tree, Node node, Py_ssize_t i, Key key) except -2:
 cdef Node seek_key(Tree tree, Key key):
     """Return the path to a key, or to the place for it."""
     cdef Node node = root_of(tree)
+    cdef uint64_t found, sought = first_bytes(key.at, key.nbytes)       # they decide for hashes and scores
     cdef Py_ssize_t low, high, middle
     cdef int order
     while True:
         low, high, order = 0 if node.is_leaf else 1, node.size, 1
         while low < high and order:
             middle = (low + high) >> 1
-            order = compare(tree, node, middle, key)
+            found = first_bytes(node.item(middle) + ITEM_HEADER_BYTES, load_u16(node.item(middle)))
+            order = 1 if found > sought else -1 if found < sought else compare(tree, node, middle, key)
             if order > 0:
                 high = middle
             else:

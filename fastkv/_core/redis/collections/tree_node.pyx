@@ -16,11 +16,15 @@ top bit means:
 
 A separator is greater than the keys of the previous child, and not greater than those of its own. That of a node's
 first child is meaningless.
+
+Parsing an inner node takes longer than the rest of a descent, and the next command probably needs the same node. So a
+freed inner node leaves its memory in a small cache. A page takes it only if their bytes are equal, so the cache needs
+no invalidation.
 """
 
 cimport cython
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memmove
+from libc.string cimport memcmp, memcpy, memmove
 
 from fastkv._core.cursor cimport load_u16, load_u32, store_u16
 from fastkv._core.internal_key cimport Key
@@ -34,8 +38,19 @@ from fastkv._core.redis.errors import Abort
 
 cdef enum:
     SPARE_BYTES = 192               # so that most insertions need no larger block
+    CACHED_NODES = 127
+
+# The fields of a freed inner node. A free slot has no `base`, and 0 bytes.
+cdef struct CachedNode:
+    uint8_t* base
+    Py_ssize_t nbytes
+    Py_ssize_t capacity
+    Py_ssize_t size
+    Py_ssize_t total
+    uint16_t[MAX_ITEMS + 2] offsets
 
 cdef Blocks blocks
+cdef CachedNode[CACHED_NODES] cached_nodes
 
 
 class CorruptCollection(Abort):
@@ -120,13 +135,19 @@ cdef class Node:
     """A leaf or an inner node. Between an edit and its split, it may have one item too many."""
 
     def __dealloc__(self):
-        if self.base != NULL:
+        if self.base == NULL:
+            return
+        if self.is_leaf or not self.size or self.offsets[self.size] != self.nbytes:     # or an edit has failed
             release_block(&blocks, self.base, self.capacity)
+        else:
+            move_to_cache(self)
 
     cdef int load(self, Key page) except -1:
         self.is_leaf = page.at[0] & 0xF0 == LEAF
         if not self.is_leaf and page.at[0] & 0xF0 != INNER:
             raise corrupt(self.number)
+        if not self.is_leaf and self.base == NULL and take_from_cache(self, page):
+            return 0
         self.nbytes = self.size = self.total = 0
         resize(self, page.nbytes)
         memmove(self.base, page.at, page.nbytes)        # GCC would turn memcpy into a slow string instruction
@@ -154,6 +175,34 @@ cdef class Node:
                 moved[i * LANES + lane] = <uint16_t>(offsets[i * LANES + lane] + shift)
         self.size += later
         return 0
+
+
+cdef inline CachedNode* cache_slot(Key page) noexcept:
+    """Choose a slot by the last child's page number, which few edits change. A root has no number of its own."""
+    return &cached_nodes[load_u32(page.at + page.nbytes - LINK_BYTES) % CACHED_NODES]
+
+
+cdef inline void move_to_cache(Node node) noexcept:
+    cdef CachedNode* cached = cache_slot(Key(node.base, node.nbytes))
+    if cached.base != NULL:
+        release_block(&blocks, cached.base, cached.capacity)
+    cached.base, cached.nbytes, cached.capacity = node.base, node.nbytes, node.capacity
+    cached.size, cached.total = node.size, node.total
+    memmove(cached.offsets, node.offsets, (node.size + 1) * sizeof(uint16_t))
+
+
+cdef inline bint take_from_cache(Node node, Key page) noexcept:
+    """Fill a new node from the cache, and return whether that has the page."""
+    if page.nbytes < LINK_BYTES:
+        return False
+    cdef CachedNode* cached = cache_slot(page)
+    if cached.nbytes != page.nbytes or memcmp(cached.base, page.at, page.nbytes):
+        return False
+    node.base, node.nbytes, node.capacity = cached.base, cached.nbytes, cached.capacity
+    node.size, node.total = cached.size, cached.total
+    memmove(node.offsets, cached.offsets, (cached.size + 1) * sizeof(uint16_t))
+    cached.base, cached.nbytes = NULL, 0
+    return True
 
 
 cdef inline int resize(Node node, Py_ssize_t nbytes) except -1:
