@@ -5,17 +5,12 @@ from __future__ import annotations
 from bench.growth.cases import Axis
 
 _VALUE = {
-    "A change of a key's TTL, name or database logs and stores its whole value.": """
-        EXPIRE {string} 1000{i} ; PEXPIRE {string} 9000000{i}
-        EXPIREAT {string} 9000000000 ; PEXPIREAT {string} 900000000000{i} ; PERSIST {string}
+    "The key gets a new record, whose whole value is logged, stored, and sent to its watchers.": """
         SET copy {value} => RENAME copy moved-value
         SET copy {value} ; DEL moved-value => RENAMENX copy moved-value
         SET copy {value} ; SELECT 1 ; DEL copy ; SELECT 0 => MOVE copy 1
     """,
-    "Every node stores and digests the whole value.": """
-        native APPEND_VALUE to a value
-    """,
-    "The history keeps a copy of the previous value, and the state hash may need its digest.": """
+    "The history keeps a copy of the previous value. That costs less than it did to write it.": """
         SET copy {value} => SET copy x
         SET copy {value} => DEL copy
         SET copy {value} => UNLINK copy
@@ -25,16 +20,10 @@ _VALUE = {
         native PUT over a value
         native DELETE of a value
     """,
-    "The command copies a value that it does not need.": """
-        SETNX {string} x
-        SET {string} x NX
+    "The command may copy a value that it does not need.": """
         SET {string} x IFEQ other
-        MSETNX {string} x
         DELEX {string} IFEQ other
         DELIFEQ {string} other
-        OBJECT ENCODING {string} ; OBJECT REFCOUNT {string} ; OBJECT IDLETIME {string}
-        MEMORY USAGE {string}
-        HSTRLEN {long_field} long
         HSCAN {long_field} 0 NOVALUES
     """,
 }

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 from fastkv._core.codes import Status
@@ -42,6 +44,19 @@ class _Read(NamedTuple):
     view: RangeView
     resume: Callable[[], object]
     fail: Callable[[int], object]
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """The state of `find`. Compiled closures would form a cycle, which keeps a long value until garbage collection."""
+
+    view: RangeView
+    revision: int
+    resume_at: Callable[[int], object]
+    reply: Callable[[tuple[int, int, bytes]], object]
+
+    def fail(self, status: int) -> None:
+        self.reply((status, 0, b""))
 
 
 class ChangeHistory:
@@ -164,27 +179,25 @@ class ChangeHistory:
         `reply` receives a result like that of `Table.get_as_of`. If the files have no change of the key, `resume_at`
         receives a later revision at which to read it instead.
         """
-        view = RangeView(self._table, key, key + b"\0", revision)
-
-        def resume() -> None:
-            if view.omitted_at or (not _has_record(view) and self.lacks(view.caught_up)):
-                reply((Status.COMPACTED, view.omitted_at or self.oldest, b""))
-            elif view.previous is None:
-                resume_at(view.caught_up)
-            elif view.rewinding:        # it needs the later changes too
-                view.catch_up(self._table.history, self._table.revision)
-                self.collect(view, resume, fail)
-            else:
-                record = view.previous.read(key)[1]
-                reply((Status.OK, revision, visible_part(record)) if record else (Status.KEY_NOT_FOUND, revision, b""))
-
-        def fail(status: int) -> None:
-            reply((status, 0, b""))
-
+        search = _Search(RangeView(self._table, key, key + b"\0", revision), revision, resume_at, reply)
         if self.lacks(revision):
-            resume()
+            self._continue_search(search)
         else:
-            self.collect(view, resume, fail)
+            self.collect(search.view, partial(self._continue_search, search), search.fail)
+
+    def _continue_search(self, search: _Search) -> None:
+        view = search.view
+        if view.omitted_at or (not _has_record(view) and self.lacks(view.caught_up)):
+            search.reply((Status.COMPACTED, view.omitted_at or self.oldest, b""))
+        elif view.previous is None:
+            search.resume_at(view.caught_up)
+        elif view.rewinding:        # it needs the later changes too
+            view.catch_up(self._table.history, self._table.revision)
+            self.collect(view, partial(self._continue_search, search), search.fail)
+        elif record := view.previous.read(view.start)[1]:
+            search.reply((Status.OK, search.revision, visible_part(record)))
+        else:
+            search.reply((Status.KEY_NOT_FOUND, search.revision, b""))
 
     def find_in_memory(self, key: bytes, revision: int) -> bytes | None:
         """Return a key's record at a revision, or None unless the changes in memory lead to one."""

@@ -396,6 +396,11 @@ class Node:
         return self.machine.applied_index
 
     @property
+    def state_hash(self) -> int:
+        """The hash of the applied state. `status` omits it, because it must first digest any edited long strings."""
+        return self.machine.state_hash
+
+    @property
     def leases(self) -> Leases:
         """Leases and key deadlines at the applied index."""
         return self.machine.table.leases

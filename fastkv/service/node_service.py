@@ -311,8 +311,8 @@ class NodeService:
 
     @property
     def state_hash(self) -> int:
-        """See `StateMachine.state_hash`."""
-        return self._node.machine.state_hash
+        """See `Node.state_hash`."""
+        return self._node.state_hash
 
     def status(self) -> NodeStatus:
         """Return the node's current status."""

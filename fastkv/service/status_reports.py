@@ -127,7 +127,7 @@ class StatusReports:
             "term": node.term,
             "commit_index": node.commit_index,
             "applied_index": node.applied_index,
-            "state_hash": f"{self._node.machine.state_hash:016x}",      # JSON numbers cannot hold 64 bits
+            "state_hash": f"{self._node.state_hash:016x}",      # JSON numbers cannot hold 64 bits
             "revision": node.revision,
             "keys": node.keys,
             "databases": {str(db): count for db, count in node.databases.items()},

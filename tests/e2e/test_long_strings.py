@@ -33,7 +33,7 @@ def test_edits_reach_other_apis_the_history_on_disk_and_a_backup(tmp_path):
     with running_cluster(tmp_path / "old", etcd=True) as cluster:
         with fastkv.connect(cluster.endpoints, timeout=60) as kv:
             kv.put("bitmap", versions[0])
-            first = kv.get_item("bitmap").revision
+            first = kv.get("bitmap").revision
         edit(cluster.leader(), versions, 30)
         for stop in ("stop", "kill"):
             for node in cluster:
@@ -44,8 +44,8 @@ def test_edits_reach_other_apis_the_history_on_disk_and_a_backup(tmp_path):
         with fastkv.connect(cluster.endpoints, timeout=60) as kv, kv.watch("bitmap", after=first) as changes:
             events = list(islice(changes, len(versions) - 1))
             assert [event.item.value for event in events] == versions[1:]
-            assert kv.get("bitmap", revision=events[9].revision) == versions[10]
-            assert kv.get("bitmap") == versions[-1]
+            assert kv.get("bitmap", revision=events[9].revision).value == versions[10]
+            assert kv.get("bitmap").value == versions[-1]
         save(tmp_path / "backup", cluster.endpoints)
     with closing(new_cluster(tmp_path / "new", 1)) as new:
         assert restore(tmp_path / "backup", new, "node-1")[0] == 0

@@ -148,7 +148,7 @@ def test_a_snapshot_corrupted_after_verification_is_not_installed(full: OpenStor
     assert pending_install(tmp_path / "two" / "store") == (70, 3)
     damage(tmp_path / "two" / "store.ready" / "data.mdb")
     with pytest.raises(DamagedStore):
-        pending_install(tmp_path / "two" / "store")
+        pending_install(tmp_path / "two" / "store", NO_LIMIT)
 
 
 def test_a_store_above_the_verification_limit_is_still_checked(full: OpenStore, tmp_path: Path) -> None:

@@ -15,9 +15,10 @@ from fastkv._core.state.views.read_view import decode_items
 from fastkv.errors import Compacted, CursorExpired
 from fastkv.kv import change_history
 from fastkv.kv.scan_views import Cursor
-from fastkv.node.requests.watches import WatchFilter, WatchRegistry
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.wire.client import ScanRequest
 from fastkv.wire.watches import decode_events
+from tests.kv.history_reads import finish, open_watches, read_key, run_steps
 from tests.kv.machine import delete, put
 from tests.reference.state_machine import State
 from tests.storage.history import HistoryNode
@@ -45,33 +46,6 @@ def node(tmp_path, monkeypatch):
         assert len(list(tmp_path.iterdir())) > 1
         assert made.machine.table.history.compacted == reference.revision
         yield made
-
-
-def finish(node, start):
-    """Call `start(done, fail)`, and iterate until it is done."""
-    results = []
-    start(lambda *result: results.append(result), pytest.fail)
-    while not results:
-        node.run_iteration()
-    return results[0]
-
-
-def run_steps(node, steps):
-    try:
-        while True:
-            if (wanted := next(steps)) is not None:
-                finish(node, lambda done, fail: node.machine.ranges.fetch(wanted, done, fail))
-    except StopIteration as stop:
-        return stop.value
-
-
-def read_key(node, key, revision):
-    while revision < node.machine.table.history.compacted:
-        (result,) = finish(node, lambda done, _: node.history.find(key, revision, done, done))  # noqa: B023
-        if isinstance(result, tuple):
-            return result[::2]
-        revision = result
-    return node.machine.table.get_as_of(key, revision)[::2]
 
 
 def scan_page(node, request):
@@ -123,14 +97,6 @@ def test_a_range_is_counted_and_read_within_bounded_memory_while_writes_continue
         assert reader.view.nbytes < 12_000
     items = node.states[revision]
     assert data == b"".join(struct.pack("<II", len(key), len(record)) + key + record for key, record in items)
-
-
-def open_watches(node, starts, watch_filter=WatchFilter(b"", b"")):  # noqa: B008
-    registry = WatchRegistry(node.machine, limit=1000, unread_limit=1 << 30, progress_ticks=10, leader_wait_ticks=10)
-    received = [[] for _ in starts]
-    for start, calls in zip(starts, received, strict=True):
-        registry.open(watch_filter, start, lambda *call, calls=calls: calls.append(call), lambda: 0)
-    return registry, received
 
 
 def count_loads(node):

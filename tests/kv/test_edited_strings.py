@@ -17,8 +17,8 @@ from fastkv.node.requests.watches import WatchFilter
 from fastkv.wire.watches import decode_events
 from tests.core.redis.local import LIMITS, LocalEngine
 from tests.core.redis.long_strings import KEYS, LONG, random_command
+from tests.kv.history_reads import open_watches, read_key, run_steps
 from tests.kv.machine import Harness
-from tests.kv.test_change_history import open_watches, read_key, run_steps
 from tests.seeds import seeds
 from tests.storage.history import HistoryNode
 
@@ -150,6 +150,26 @@ def test_another_api_can_replace_a_string_whose_digest_is_outdated(source, entry
     source.apply(*entry)
     assert source.node.table.revision == 3
     assert source.node.machine.state_hash == source.whole.machine.state_hash
+
+
+def native_append(data):
+    return Kind.ENTRY_APPEND, encode_command(Kind.ENTRY_APPEND, b"a", struct.pack("<I", 1 << 20) + data)
+
+
+def test_a_native_append_is_an_edit(source):
+    node, history_bytes = source.node, source.node.table.history.nbytes
+    for number in range(20):
+        source.apply(*native_append(b"%d" % number))
+        if number == 10:
+            assert node.table.history.nbytes - history_bytes < LONG
+            node.checkpoint()
+    assert node.table.revision == 22
+    assert node.contents() == source.whole.contents()
+    assert node.machine.state_hash == source.whole.machine.state_hash
+    registry, (calls,) = open_watches(node, [1], EVERYTHING)
+    while calls[-1][1] < node.machine.revision:
+        registry.advance()
+    assert events_in(calls) == expected_events(source, 1)
 
 
 def test_hashes_are_sampled_less_often_while_long_strings_are_edited():

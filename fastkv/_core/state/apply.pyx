@@ -35,7 +35,7 @@ from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader, has_few_effects
 from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
-from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
+from fastkv._core.state.keyspace cimport KeyState, Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport (
     ExpiringKey, Expiry, LARGE_LEASE_KEYS, Lease, MAX_EXPIRED_PER_ENTRY, entry_key, expiry_weight,
@@ -454,7 +454,7 @@ cdef class Table(Keyspace):
                 result.status, result.revision = Status.PERMISSION_DENIED, self.revision
                 return 0
         if operation.decide != NULL:
-            changed = self.apply_command(operation, command, result)
+            changed = self.apply_command(operation, command, result, False)
         elif operation.argument == Argument.STEPS:
             changed = apply_txn(self, command, self.txn_payload, result)
         elif operation.argument == Argument.RANGE_END:
@@ -466,6 +466,9 @@ cdef class Table(Keyspace):
         if self.limits.is_agreed and result.status in (Status.TOO_MANY_KEYS, Status.TRANSACTION_TOO_LARGE):
             result.payload, result.payload_len = <const uint8_t*>self.refusal, REFUSAL_BYTES
         return self.finish_entry(changed)
+
+    cdef bint try_append(self, Key key, Key data, KeyState* old, uint64_t lease) except -1:
+        return self.effects.editor.try_append(self, key, data, old, lease)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
         cdef TxnUsage usage = new_usage()

@@ -155,7 +155,10 @@ cdef class Keyspace:
     cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 
     # Apply a single-key command at `revision + 1`. Return whether anything changed.
-    cdef int apply_command(self, const Operation* operation, const Command* command, Result* result) except -1
+    cdef int apply_command(
+        self, const Operation* operation, const Command* command, Result* result, bint may_roll_back) except -1
+    # Append to a long string without copying it, which cannot be rolled back. Return False if that is not possible.
+    cdef bint try_append(self, Key key, Key data, KeyState* old, uint64_t lease) except -1
     # Delete a key at `revision + 1`. Return whether it existed.
     cdef int remove(self, const uint8_t* key, Py_ssize_t key_len, Cause cause) except -1
     # Open a view that includes the writes of the current entry. Close it before the next change.

@@ -343,7 +343,9 @@ cdef class Keyspace:
 
     # -- single-key commands -------------------------------------------------------------------------------------------
 
-    cdef int apply_command(self, const Operation* operation, const Command* command, Result* result) except -1:
+    cdef int apply_command(
+        self, const Operation* operation, const Command* command, Result* result, bint may_roll_back,
+    ) except -1:
         cdef KeyState old
         cdef Found found
         cdef Change change
@@ -386,9 +388,13 @@ cdef class Keyspace:
             result.flags = FrameFlag.CREATED
         if change.mutation == Mutation.REMOVE:
             self.erase(key.at, key.nbytes, &old, Cause.DELETED)
-        else:
+        elif may_roll_back or not change.more_len or not self.try_append(
+                key, Key(change.more, change.more_len), &old, lease):
             self.store(key, command.key_type, &change, &old, lease)
         return 1
+
+    cdef bint try_append(self, Key key, Key data, KeyState* old, uint64_t lease) except -1:
+        return False
 
     cdef int resolve_lease(
         self, const Operation* operation, const Command* command, uint64_t old_lease, uint64_t* lease,

@@ -19,6 +19,8 @@ cdef class StringEditor:
 
     # Apply a patch to a key's string at `revision + 1`, if the patch moves no byte. Otherwise return False.
     cdef bint try_edit(self, Keyspace keys, Key key, Key patch, KeyState* old, uint64_t lease) except -1
+    # The same for bytes at the end of the string.
+    cdef bint try_append(self, Keyspace keys, Key key, Key data, KeyState* old, uint64_t lease) except -1
     # Bring the digests, and so the state hash, up to date. No entry may be partly applied.
     cdef int update_digests(self, Keyspace keys) except -1
 

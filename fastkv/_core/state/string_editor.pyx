@@ -12,6 +12,7 @@ cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, store_u32
 from fastkv._core.internal_key cimport Key
@@ -24,7 +25,7 @@ from fastkv._core.state.changes.edits cimport (
 from fastkv._core.state.digest cimport digest_record
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
 from fastkv._core.state.memory.memtable cimport Record, Slot, record_bytes, slot_key
-from fastkv._core.state.patch cimport Segment, read_segment
+from fastkv._core.state.patch cimport Segment, add_segment, read_segment
 
 cdef enum:
     GROWTH_SHARE = 4                    # a string that outgrows its record gets this fraction of its length to spare
@@ -131,6 +132,15 @@ cdef class StringEditor:
         else:
             update_digest(keys, old.slot)
         return True
+
+    cdef bint try_append(self, Keyspace keys, Key key, Key data, KeyState* old, uint64_t lease) except -1:
+        if old.nbytes < RECORD_HEADER_BYTES + max(<Py_ssize_t>LONG_STRING_BYTES, data.nbytes):
+            return False
+        cdef WriteBuffer patch = WriteBuffer()
+        add_segment(patch, 0, 0, old.nbytes - RECORD_HEADER_BYTES)
+        memcpy(add_segment(patch, data.nbytes, 0, 0), data.at, data.nbytes)
+        keys.work += data.nbytes
+        return self.try_edit(keys, key, Key(patch.data, patch.length), old, lease)
 
     cdef int update_digests(self, Keyspace keys) except -1:
         cdef size_t address

@@ -293,7 +293,7 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
                 return status
             store_u64(number, usage.keys - before)
             result.payload, result.payload_len = number, 8
-        elif keys.apply_command(operation, &command, &result):
+        elif keys.apply_command(operation, &command, &result, True):
             usage.changed = True
             if keys.gaps is not None and result.flags & FrameFlag.CREATED:
                 keys.gaps.exclude(internal_start(command.db, command.key, command.key_len))

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 from fastkv._core.codes import Status
@@ -376,25 +377,22 @@ class WatchRegistry:
 
     def _load_value(self, watch: Watch, values: EditedValues, key: bytes, revision: int) -> None:
         """Pause a watch until the history has supplied the record that a key had before it was edited."""
+        table, loaded = self._machine.table, partial(self._on_value_loaded, watch, values)
+        watch.is_loading = True
+        if revision < table.history.compacted:
+            self._machine.history.find(key, revision, partial(self._load_value, watch, values, key), loaded)
+        else:
+            loaded(table.get_as_of(key, revision))
 
-        def loaded(result: tuple[int, int, bytes]) -> None:
-            status, oldest, record = result
-            watch.is_loading, self.has_backlog = False, True
-            if status == Status.OK:
-                values.supply(record)
-            elif status == Status.COMPACTED:
-                self._terminate(watch, status, oldest)
-            else:
-                self._terminate(watch)
-
-        def read_at(revision: int) -> None:
-            if revision < table.history.compacted:
-                self._machine.history.find(key, revision, read_at, loaded)
-            else:
-                loaded(table.get_as_of(key, revision))
-
-        table, watch.is_loading = self._machine.table, True
-        read_at(revision)
+    def _on_value_loaded(self, watch: Watch, values: EditedValues, result: tuple[int, int, bytes]) -> None:
+        status, oldest, record = result
+        watch.is_loading, self.has_backlog = False, True
+        if status == Status.OK:
+            values.supply(record)
+        elif status == Status.COMPACTED:
+            self._terminate(watch, status, oldest)
+        else:
+            self._terminate(watch)
 
     def _join(self, watch: Watch) -> None:
         group = self._groups.get(watch.watch_filter)

@@ -159,10 +159,10 @@ cdef class Node:
         cdef uint16_t[MAX_ITEMS + 2 + LANES] offsets
         cdef uint16_t* moved
         cdef int lane
+        resize(self, self.nbytes + shift)       # first: if it fails, the node must be fit for the cache
         for i in range(start, stop):
             self.total -= self.weight(i)
         memcpy(offsets, &self.offsets[stop], (later + 1) * sizeof(uint16_t))
-        resize(self, self.nbytes + shift)
         memmove(self.base + end + shift, self.base + end, later_bytes)
         memcpy(self.base + at, items.at, items.nbytes)
         self.size = start

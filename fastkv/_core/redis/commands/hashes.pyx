@@ -143,7 +143,12 @@ cdef int hexists(Context c, Arguments arguments) except -1:
 
 
 cdef int hstrlen(Context c, Arguments arguments) except -1:
-    return c.reply.integer(read_field(c, arguments).nbytes)
+    cdef Collection fields = read_hash(c, arguments.at(1))
+    if not has_field(fields, arguments[2]):
+        return c.reply.integer(0)
+    cdef bytes name = hashed(arguments[2])
+    cdef Node path = fields.items.seek(borrow(name))
+    return c.reply.integer(fields.items.value(path).nbytes)       # without copying a long value
 
 
 cdef inline Py_ssize_t length_of(Collection fields) except -1:
