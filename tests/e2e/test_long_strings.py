@@ -13,7 +13,7 @@ from tests.e2e.backup_helpers import new_cluster, restore, save
 from tests.e2e.redis_collections import raw_redis
 from tests.framework.cluster import running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.integration]
 
 
 def edit(node, versions, count):
