@@ -6,6 +6,7 @@ literal, and then a range of the old value.
 The encoder first takes the common suffix. It compares the rest in blocks at two alignments, with the start of the old
 value and with its end. That finds everything but the edit itself after any number of overwrites and one insertion or
 removal, in linear time. Without the first step, similar items would match in short pieces at the wrong alignment.
+Between several insertions or removals in a page, neither alignment fits, so a block is also sought nearby.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -22,6 +23,8 @@ cdef enum:
     SEGMENT_BYTES = 12
     BLOCK_BYTES = 16                # the shortest copy
     STRIDE_BYTES = 128              # compared at a time while a match continues
+    NEARBY_BYTES = 192              # the longest insertion or removal after which the search finds the alignment
+    MAX_SEARCHED_BYTES = 4096       # of a value
 
 
 cdef inline Py_ssize_t common_prefix(const uint8_t* old, const uint8_t* new, Py_ssize_t limit) noexcept nogil:
@@ -62,6 +65,21 @@ cdef inline bint has_block(const uint8_t* old, Py_ssize_t old_len, Py_ssize_t of
     return 0 <= offset <= old_len - BLOCK_BYTES and not memcmp(old + offset, new, BLOCK_BYTES)
 
 
+cdef inline bint is_searched(Py_ssize_t literal_len, Py_ssize_t left_bytes, Py_ssize_t old_len) noexcept:
+    """Return whether to call `find_nearby`. The first block that differs may be a mere overwrite."""
+    return 0 < literal_len <= NEARBY_BYTES and left_bytes >= NEARBY_BYTES // 2 and old_len <= MAX_SEARCHED_BYTES
+
+
+cdef inline Py_ssize_t find_nearby(const uint8_t* old, Py_ssize_t old_len, Py_ssize_t at, const uint8_t* new) noexcept:
+    """Return where `old` has the two blocks at `new`, from `at` on, or -1. One block could match by chance."""
+    cdef uint64_t first = load_u64(new), last = load_u64(new + 2 * BLOCK_BYTES - 8)
+    cdef Py_ssize_t offset
+    for offset in range(at, min(at + NEARBY_BYTES, old_len - 2 * BLOCK_BYTES) + 1):
+        if load_u64(old + offset) == first and load_u64(old + offset + 2 * BLOCK_BYTES - 8) == last:
+            return offset
+    return -1
+
+
 cdef uint8_t* add_segment(WriteBuffer out, Py_ssize_t literal_len, Py_ssize_t copy_at, Py_ssize_t copy_len) except NULL:
     cdef uint8_t* at = out.extend(SEGMENT_BYTES + literal_len)
     store_u32(at, <uint32_t>literal_len)
@@ -95,6 +113,8 @@ cdef int write_patch(
     old_len, new_len = old_len - suffix, new_len - suffix
     while at + BLOCK_BYTES <= new_len and old_at < old_len:
         offset = at if has_block(old, old_len, at, new + at) else at + old_len - new_len
+        if not has_block(old, old_len, offset, new + at) and is_searched(at - literal, new_len - at, old_len):
+            offset = find_nearby(old, old_len, old_at, new + at)
         if not has_block(old, old_len, offset, new + at):
             at += BLOCK_BYTES
             continue

@@ -35,6 +35,19 @@ def test_a_patch_holds_little_more_than_the_edit(at, removed, inserted):
     assert len(patch) <= inserted + 3 * SEGMENT.size + 2
 
 
+@pytest.mark.parametrize("edits", [(+1, -1), (-1, +1), (+1, +1), (-1, -1, +1)])
+def test_a_patch_holds_little_more_than_several_distant_edits(edits):
+    rng = random.Random(1)
+    items = [b"\x1b\0\0\0%bmember:%012d" % (rng.randbytes(8), rng.randrange(5000)) for _ in range(60)]
+    old = b"".join(items[:50])
+    for at, change in zip((45, 25, 5), edits, strict=False):
+        items[at : at + (change < 0)] = [items.pop()] * (change > 0)
+    new = b"".join(items[: 50 + sum(edits)])
+    patch = make_patch(old, new)
+    assert patched(old, patch) == new
+    assert len(patch) <= edits.count(1) * len(items[0]) + (len(edits) + 1) * SEGMENT.size
+
+
 @pytest.mark.parametrize(
     "patch",
     [b"\0", SEGMENT.pack(2, 0, 0) + b"a", SEGMENT.pack(0, 2, 2), SEGMENT.pack(0, 0xFFFF_FFFF, 2)],
