@@ -54,8 +54,8 @@ CLOSE_POLL_S = 0.1
 """How often `close` checks whether the disk is full rather than slow."""
 RESERVE_BYTES: Final = 64 * 1024
 """Kept free in the last segment on a full disk, so that votes and terms can still be written."""
-GROWTH_FACTOR, GROWTH_S = 4, 20.0
-"""Segments grow by this factor while each is filled within this time."""
+GROWTH_FACTOR, GROWTH_S = 4, 1.0
+"""Segments grow by this factor while each is filled within this time. Zero-filling a larger one slows down writes."""
 SEAL_AFTER_TICKS = 20
 """The log is sealed after this many ticks without a record."""
 
@@ -237,7 +237,8 @@ class Wal:
         file = self._preparer.take(segment_id, SEGMENT_HEADER_BYTES + record_bytes(len(payload)) + free_bytes)
         now = time.monotonic()
         is_busy = now - self._rolled_at < GROWTH_S and 2 * (self._offset + free_bytes) > self._current.capacity
-        self._resize_segments(self._segment_bytes * (GROWTH_FACTOR if is_busy else 1))
+        grown_bytes = GROWTH_FACTOR * self._current.capacity if is_busy else 0
+        self._resize_segments(max(self._segment_bytes, grown_bytes))
         self._rolled_at, self._is_minimizing = now, False
         self._prepare_deferred = file.sparse        # pending writes get free space before the next segment does
         if not file.sparse:
