@@ -4,7 +4,8 @@ One node with the default settings is filled in key order, and then updated at r
 checkpoints. The bytes are those of all write calls to files, from the end of the first of these checkpoints to the end
 of the last. The node is then killed while it writes the next one, when it has the most log to replay.
 
-Checkpoints start by size, so the rate hardly affects the bytes. Without --rate, the updates are sent at full speed.
+Checkpoints start by size, so the rate hardly affects the bytes, as long as the node keeps up with it. Without --rate,
+the updates are sent at full speed.
 """
 
 from __future__ import annotations

@@ -48,6 +48,9 @@ BYTE_REPLAY_NS: Final = 8
 WORK_REPLAY_NS: Final = 2
 """The same for each unit of `Table.work`."""
 
+UNPACED_REPLAY_SHARE: Final = 0.35
+"""Beyond this share of the replay time, writes are paced against a checkpoint. Updates may need no more memory."""
+
 SPARE_RETRIES: Final = 5
 """The memory of a stored memtable is kept for the next one for this many retry intervals."""
 
@@ -352,8 +355,9 @@ class Checkpointer:
 
     @property
     def _reserve_used(self) -> float:
-        """How far the memtable has grown from its usual size, 0, to its hard limit, 1."""
-        return (HARD_LIMIT * self._table.active_bytes / max(1, self._hard_limit_bytes) - 1) / (HARD_LIMIT - 1)
+        """How far the memtable has grown from its usual size, 0, to its hard limit, 1; or else the replay time."""
+        memory = (HARD_LIMIT * self._table.active_bytes / max(1, self._hard_limit_bytes) - 1) / (HARD_LIMIT - 1)
+        return max(memory, self._replay_ns / self._policy.replay_ns - UNPACED_REPLAY_SHARE)
 
     def _fullness(self) -> float:
         """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.

@@ -139,6 +139,18 @@ def test_a_checkpoint_hurries_while_the_replay_time_grows(monkeypatch: pytest.Mo
     assert started[0].urgent()
 
 
+@pytest.mark.parametrize(("entries", "lags"), [(200, False), (600, True)])
+def test_writes_wait_for_a_checkpoint_that_the_replay_time_outruns(monkeypatch, entries, lags) -> None:
+    harness, started = large_store(replay_ns=1000 * checkpointer.ENTRY_REPLAY_NS), []
+    monkeypatch.setattr(harness.store, "checkpoint", lambda changes, meta, done: started.append(changes))
+    harness.fill(*names(1000))
+    harness.checkpointer.start()
+    harness.fill(*[b"key"] * entries)
+    next(iter(started[0].data()))
+    harness.ticks(1)
+    assert harness.checkpointer.lags == lags
+
+
 def test_unused_memory_of_a_stored_memtable_is_released() -> None:
     def free_large_memtable() -> None:
         table = Memtable()
