@@ -17,8 +17,8 @@ from bench.report.tables import COMMANDS, LOADS, PAGES, RESP_LOADS, RESULTS, SIZ
 BENCHMARKS = {
     "replicated": "compare --systems redis-replicated,fastkv-resp,redis --seconds 5 --rounds 5 "
     f"--loads {','.join(RESP_LOADS)} --valkey {{valkey}}",
-    "compare": "compare --systems etcd,fastkv-etcd,redis,fastkv-resp,fastkv-resp-lease,fastkv --seconds 5 --rounds 5 "
-    f"--loads {','.join(sorted(LOADS))},lease-get-c1,http-get-c64,http-put-c64 --valkey {{valkey}}",
+    "compare": "compare --systems etcd,fastkv-etcd,fastkv-resp-lease,fastkv --seconds 5 --rounds 3 "
+    f"--loads {','.join(sorted(LOADS))},lease-get-c1,http-get-c64,http-put-c64",
     **{name: f"cluster.sizes {arguments} --valkey {{valkey}}" for name, arguments in SIZES.items()},
     "commands": f"cluster.redis_commands --commands {','.join(COMMANDS)} --variants many,many-pipelined "
     "--valkey {valkey}",
@@ -81,8 +81,12 @@ def main() -> None:
             (options.data_dir / f"{name}.json").unlink(missing_ok=True)
         for name in names:
             record(name, measure(name, options))
+    results = json.loads(RESULTS.read_text())
+    if unmeasured := [name for name in BENCHMARKS if name not in results]:
+        print(f"The tables are unchanged, because they also need --only {','.join(unmeasured)}")
+        return
     for page in PAGES:
-        page.write_text(fill_in(page.read_text(), json.loads(RESULTS.read_text())))
+        page.write_text(fill_in(page.read_text(), results))
 
 
 if __name__ == "__main__":

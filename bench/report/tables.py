@@ -21,12 +21,14 @@ LOADS = {
     for operation, name in (("put", "Writes"), ("get", "Reads"))
     for clients, described in (("c1", "1 connection"), ("c64", "64 connections"), ("c64x16", "64 × 16 in flight"))
 }
-SYSTEMS = {
-    "fastkv-resp": "fastkv, `redis-benchmark`", "redis": "Valkey, `redis-benchmark`",
-    "fastkv-etcd": "fastkv, gRPC by `h2load`", "etcd": "etcd, gRPC by `h2load`",
-}  # fmt: skip
+GRPC_SYSTEMS = {"fastkv-etcd": "fastkv", "etcd": "etcd"}
+RESP_SYSTEMS = {"fastkv-resp": "fastkv", "redis-replicated": "Valkey, two replicas", "redis": "Valkey alone"}
 COMMANDS = ("hset", "lpush", "brpop", "zadd", "xadd")
-RESP_LOADS = RESP_WRITES | {"resp-get-c1": "GET, one connection", "resp-get-c50": "GET"}
+RESP_LOADS = RESP_WRITES | {
+    "resp-get-c1": "GET, one connection",
+    "resp-get-c50": "GET",
+    "resp-get-c50x16": "GET, pipelines of 16",
+}
 SIZES = {
     "size-100k": "--keys 100000",
     "size-1m": "--keys 1000000",
@@ -48,35 +50,88 @@ def figure(value: float) -> str:
 
 def with_range(rounds: Sequence[float]) -> str:
     """Format the median of the rounds, with the lowest and the highest."""
-    return f"{figure(median(rounds))} ({figure(min(rounds))}–{figure(max(rounds))})"
+    return _spread(median(rounds), min(rounds), max(rounds))
 
 
-def _compared(results: Results, load: str, system: str, field: str = "throughput") -> float:
-    (row,) = (row for row in results["compare"]["rows"] if (row["load"], row["system"]) == (load, system))
-    return float(row[field])
+def _spread(middle: float, lowest: float, highest: float) -> str:
+    return f"{figure(middle)} ({figure(lowest)}–{figure(highest)})"
+
+
+def _row(benchmark: Results, load: str, system: str) -> dict[str, float]:
+    (row,) = (row for row in benchmark["rows"] if (row["load"], row["system"]) == (load, system))
+    return dict(row)
+
+
+def _compared(results: Results, load: str, system: str) -> float:
+    return _row(results["compare"], load, system)["throughput"]
 
 
 def _of_shards(benchmark: Results, label: str, unit: str) -> list[float]:
     return [rows[label][unit] for rows in valid_rounds(benchmark["rounds"])]
 
 
-def _throughput(results: Results) -> Rows:
-    yield "Operations per second", *SYSTEMS.values()
+def _redis(results: Results) -> Rows:
+    yield "Commands per second", "fastkv", "Valkey, two replicas", "Ratio (range)", "Valkey alone", "Ratio (range)"
+    for load, label in RESP_LOADS.items():
+        ours, *others = (_row(results["replicated"], load, system) for system in RESP_SYSTEMS)
+        cells: list[str | float] = [label, ours["throughput"]]
+        for row in others:
+            cells += row["throughput"], _spread(row["ratio"], row["lowest_ratio"], row["highest_ratio"])
+        yield cells
+
+
+def _grpc(results: Results) -> Rows:
+    yield "gRPC calls per second (range)", *GRPC_SYSTEMS.values()
     for load, label in LOADS.items():
-        yield label, *(_compared(results, load, system) for system in SYSTEMS)
+        rows = (_row(results["compare"], load, system) for system in GRPC_SYSTEMS)
+        yield label, *(_spread(row["throughput"], row["lowest"], row["highest"]) for row in rows)
+
+
+def _sizes(results: Results) -> Rows:
+    yield "Keys", "Store", "Writes per second", "p99.9 at 5,000 per second, ms", "Reads per second", "Failed"
+    for keys, store, found in _stores(results):
+        spreads = (with_range(found[name]) for name in ("writes_per_s", "p999_ms", "reads_per_s"))
+        yield keys, store, *spreads, f"{found['failed']:,}"
+
+
+def _resources(results: Results) -> Rows:
+    yield "Keys", "Store", "Memory, MB", "Disk, MB", "Bytes written per byte", "Checkpoints", "Restart, s"
+    for keys, store, found in _stores(results):
+        written = found["device_bytes_per_byte"] or "unknown"
+        checkpoints = str(found["checkpoints"])
+        yield keys, store, found["anonymous_mb"], found["disk_mb"], written, checkpoints, found["restart_s"]
+
+
+def _stores(results: Results) -> Iterator[tuple[str, str, Results]]:
+    """Yield the size, the name and the figures of each store that bench.cluster.sizes has measured."""
+    for name in SIZES:
+        size = results[name]["parameters"]
+        keys = f"{size['keys']:,}"
+        if size["memory_mib"]:
+            keys += f" of {size['value_bytes']:,} bytes, in {size['memory_mib']} MiB"
+        for store in "fastkv", "Valkey":
+            if store.lower() in results[name]:
+                yield keys, store, results[name][store.lower()]
 
 
 def _setup(results: Results) -> Rows:
-    machine, versions = results["compare"]["machine"], results["compare"]["versions"]
+    machine = results["replicated"]["machine"]
+    versions = results["compare"]["versions"] | results["replicated"]["versions"]
     yield "CPU", "Cores", "Sync of 4 KiB, µs", "Python", "fastkv", "Valkey", "etcd"
     hardware = machine["processor"], str(machine["cores"]), machine["fdatasync_4k_us"]["p50"]
     yield *hardware, machine["python"], versions["fastkv"], versions["redis"], versions["etcd"]
 
 
 def _latency(results: Results) -> Rows:
-    yield "p99 latency, ms", *SYSTEMS.values()
+    yield "p99 latency, ms", *RESP_SYSTEMS.values()
+    for load, label in RESP_LOADS.items():
+        yield label, *(_row(results["replicated"], load, system)["p99_us"] / 1000 for system in RESP_SYSTEMS)
+
+
+def _grpc_latency(results: Results) -> Rows:
+    yield "p99 latency of gRPC, ms", *GRPC_SYSTEMS.values()
     for load, label in LOADS.items():
-        yield label, *(_compared(results, load, system, "p99_us") / 1000 for system in SYSTEMS)
+        yield label, *(_row(results["compare"], load, system)["p99_us"] / 1000 for system in GRPC_SYSTEMS)
 
 
 def _apis(results: Results) -> Rows:
@@ -164,14 +219,14 @@ def _transfers(results: Results) -> Rows:
     yield "Share of the write rate that remains meanwhile", backup["busy_throughput"] / backup["quiet_throughput"]
     yield "Restore, s", results["backup"]["restore_seconds"]
     yield "Import of small hashes from Valkey, keys per second", imported["replica"]["keys_per_s"]
-    yield "Pause at the cutover, ms", imported["replica"]["paused_ms"]
+    yield "Pause of its writers at the cutover, ms", imported["replica"]["paused_ms"]
 
 
 TABLES: dict[str, Callable[[Results], Rows]] = {
     table.__name__[1:]: table
     for table in (
-        _throughput, _setup, _latency, _apis, _leases, _commands, _queues, _etcd, _scaling, _shards, _overhead,
-        _pauses, _distance, _transfers,
+        _redis, _grpc, _setup, _sizes, _resources, _latency, _grpc_latency, _apis, _leases, _commands, _queues, _etcd,
+        _scaling, _shards, _overhead, _pauses, _distance, _transfers,
     )
 }  # fmt: skip
 
