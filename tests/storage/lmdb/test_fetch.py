@@ -78,6 +78,20 @@ def test_headers_are_fetched_without_their_values(tmp_path):
         assert (resource.getrusage(resource.RUSAGE_THREAD).ru_inblock - blocks) * 512 <= 500 * resource.getpagesize()
 
 
+@pytest.mark.parametrize("value_bytes", [1000, 6000])
+def test_scattered_keys_are_fetched_without_the_pages_around_them(tmp_path, value_bytes):
+    keys = [b"%05d" % number for number in range(6000)]
+    wanted = keys[::15]
+    with OpenStore(tmp_path) as opened:
+        opened.write(dict.fromkeys(keys, bytes(value_bytes)), 1)
+        evict(tmp_path / DATA_FILE)
+        blocks = resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
+        opened.store.get.fetch(wanted)
+        assert all(opened.store.get(key) == bytes(value_bytes) for key in wanted)
+        read_bytes = (resource.getrusage(resource.RUSAGE_THREAD).ru_inblock - blocks) * 512
+    assert read_bytes <= 1.25 * len(wanted) * (value_bytes + resource.getpagesize())
+
+
 def test_a_store_closes_while_records_are_fetched(tmp_path: Path) -> None:
     with OpenStore(tmp_path) as opened:
         opened.write({b"k": bytes(100)}, 1)

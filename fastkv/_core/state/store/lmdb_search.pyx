@@ -51,6 +51,8 @@ cdef enum:
     CORRUPT = -1                      # a search result in addition to those of `Search`
     READ_BEYOND = 2                 # records that a scan reads past its span to detect more results
     MINCORE_PAGES = 512                   # kernel pages per `mincore` call
+    PARALLEL_READS = 256            # the keys whose pages are requested from the disk together
+    MAX_READ_ROUNDS = 8             # each reads one level of the tree
     RESIDENCY_TTL_S = 8                   # how long a resident page is assumed to stay resident
 
 cdef uint64_t NO_PAGE = <uint64_t>-1
@@ -61,6 +63,11 @@ cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
 cdef struct Tree:
     uint64_t root
     int depth
+
+
+cdef struct PageRun:
+    uint64_t first
+    uint64_t count
 
 
 # The state of a traversal of a Span's pages.
@@ -143,6 +150,8 @@ cdef class LmdbSearch(StoreLookup):
                 at[i], lengths[i] = <const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
             with nogil:
                 for i in range(count):
+                    if not i % PARALLEL_READS:
+                        self.read_paths(at + i, lengths + i, min(count - i, <Py_ssize_t>PARALLEL_READS))
                     self.touch(at[i], lengths[i])
         finally:
             free(at)
@@ -153,12 +162,35 @@ cdef class LmdbSearch(StoreLookup):
                 self.walk(span, 0, prefetches=True)
             self.walk(span, 0)
 
+    cdef void read_paths(self, const uint8_t** keys, const Py_ssize_t* lengths, Py_ssize_t count) noexcept nogil:
+        """Read the missing pages of these keys in parallel. A page fault would read one at a time, and all around it.
+        """
+        cdef PageRun[PARALLEL_READS] missing
+        cdef const uint8_t* record = NULL
+        cdef Py_ssize_t i, waiting, nbytes = 0
+        cdef int _
+        for _ in range(MAX_READ_ROUNDS):
+            waiting = 0
+            for i in range(count):
+                if self.locate(keys[i], lengths[i], &record, &nbytes, True, False, &missing[waiting]) == ON_DISK:
+                    self.prefetch(missing[waiting].first, missing[waiting].count)
+                    waiting += 1
+            if not waiting:
+                return
+            for i in range(waiting):
+                self.check_pages(missing[i].first, missing[i].count, 0)
+
+    cdef bint note_missing(self, uint64_t page, uint64_t count, PageRun* missing) noexcept nogil:
+        """Return whether any of these pages is not in memory. Only the event loop may use `seen`."""
+        missing[0] = PageRun(page, count)
+        return not is_resident(self.map + page * self.page_bytes, count * self.page_bytes)
+
     cdef void touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         """Load every page of a record into memory."""
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         cdef uint64_t page
-        if self.locate(key, key_len, &record, &nbytes, True, True) == FOUND and nbytes:
+        if self.locate(key, key_len, &record, &nbytes, True, True, NULL) == FOUND and nbytes:
             page = <size_t>(record - self.map) // self.page_bytes
             self.check_pages(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
 
@@ -360,7 +392,7 @@ cdef class LmdbSearch(StoreLookup):
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
     ) except -1 nogil:
-        cdef int found = self.locate(key, key_len, record, nbytes, wait, False)
+        cdef int found = self.locate(key, key_len, record, nbytes, wait, False, NULL)
         if found == CORRUPT:
             with gil:
                 raise AssertionError(f"page {self.corrupt_page} of the store is corrupt or points to a corrupt page")
@@ -368,23 +400,24 @@ cdef class LmdbSearch(StoreLookup):
 
     cdef int locate(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
-        bint load_pages,
+        bint load_pages, PageRun* missing,
     ) noexcept nogil:
         """Search like `find`, but on corruption set `corrupt_page` and return CORRUPT.
 
         With `load_pages`, read each page on the path in full: a search alone may skip some of its kernel pages.
+        With `missing`, return ON_DISK at the first pages that are not in memory, and note them there.
         """
         cdef Key short = to_short(key, key_len), node_id = Key(<const uint8_t*>b"\0", ROOT_BYTES)
         cdef uint8_t[ENTRY_KEY_BYTES] entry_key
         cdef Py_ssize_t length
         cdef int found
         if short.at != NULL:
-            return self.search_tree(self.data, short.at, short.nbytes, record, nbytes, wait, load_pages)
+            return self.search_tree(self.data, short.at, short.nbytes, record, nbytes, wait, load_pages, missing)
         while key_len > CHUNK_BYTES:
             length = join(entry_key, node_id, key, CHUNK_BYTES)
             entry_key[length] = 0
             found = self.search_tree(
-                self.extended, entry_key, length + 1, &node_id.at, &node_id.nbytes, wait, load_pages)
+                self.extended, entry_key, length + 1, &node_id.at, &node_id.nbytes, wait, load_pages, missing)
             if found != FOUND:
                 return found
             if node_id.nbytes != NODE_BYTES:
@@ -392,14 +425,14 @@ cdef class LmdbSearch(StoreLookup):
             key += CHUNK_BYTES
             key_len -= CHUNK_BYTES
         length = join(entry_key, node_id, key, key_len)
-        return self.search_tree(self.extended, entry_key, length, record, nbytes, wait, load_pages)
+        return self.search_tree(self.extended, entry_key, length, record, nbytes, wait, load_pages, missing)
 
     cdef int search_tree(
         self, Tree tree, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
-        bint load_pages,
+        bint load_pages, PageRun* missing,
     ) noexcept nogil:
         """Search one tree for an entry, like `locate`."""
-        cdef uint64_t page = tree.root
+        cdef uint64_t count, page = tree.root
         cdef const uint8_t* at
         cdef const uint8_t* node
         cdef bint equal = False, is_branch
@@ -412,6 +445,8 @@ cdef class LmdbSearch(StoreLookup):
             if page >= self.pages:
                 return self.report_corrupt(page)
             if not wait and self.seen[page] != now and not self.pages_resident(page, 1, now):
+                return ON_DISK
+            if missing != NULL and self.note_missing(page, 1, missing):
                 return ON_DISK
             if load_pages:
                 self.check_pages(page, 1, 0)
@@ -431,7 +466,10 @@ cdef class LmdbSearch(StoreLookup):
             page = load_u64(record[0])
             if page >= self.pages or PAGE_HEADER + nbytes[0] > <Py_ssize_t>((self.pages - page) * self.page_bytes):
                 return self.report_corrupt(page)
-            if not wait and not self.pages_resident(page, (PAGE_HEADER + nbytes[0] - 1) // self.page_bytes + 1, now):
+            count = (PAGE_HEADER + nbytes[0] - 1) // self.page_bytes + 1
+            if not wait and not self.pages_resident(page, count, now):
+                return ON_DISK
+            if missing != NULL and self.note_missing(page, count, missing):
                 return ON_DISK
             record[0] = self.map + page * self.page_bytes + PAGE_HEADER
         elif record[0] + nbytes[0] > at + self.page_bytes:
