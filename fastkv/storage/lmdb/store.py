@@ -73,7 +73,7 @@ from fastkv.storage.lmdb.snapshot import (
     reserve_lock_file,
 )
 from fastkv.storage.lmdb.verify import attach_search, measure_keys, read_leased_keys
-from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
+from fastkv.storage.lmdb.write_batches import fetching_first, write_entries, write_in_batches
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
 
 log = logging.getLogger(__name__)
@@ -434,7 +434,7 @@ class LmdbStore:
                 trees = [each for each in (self.data, extended) if each]
                 repacker.step(self._environment, transaction, trees, self.is_streaming)
             keys = KeyWriter(transaction, self.data, open_extended)
-            write_in_batches(keys.write, changes.data(), urgent, flush)
+            write_in_batches(fetching_first(keys.write, self.get.fetch_paths), changes.data(), urgent, flush)
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
             transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)

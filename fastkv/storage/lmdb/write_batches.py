@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import time
 from collections.abc import Callable, Iterator
 
@@ -22,9 +23,11 @@ BATCHES_PER_WRITE_BACK = 2048
 the kernel throttles all writers, including the log.
 """
 
+WriteBatch = Callable[[list[tuple[bytes, bytes]], list[bytes]], None]
+
 
 def write_in_batches(
-    write: Callable[[list[tuple[bytes, bytes]], list[bytes]], None],
+    write: WriteBatch,
     items: Items,
     urgent: Callable[[], bool],
     write_back: Callable[[], None] = lambda: None,
@@ -40,6 +43,23 @@ def write_in_batches(
         if number % BATCHES_PER_WRITE_BACK == 0:
             write_back()
         write(written, deleted)
+
+
+def fetching_first(write: WriteBatch, fetch: Callable[[list[bytes]], None]) -> WriteBatch:
+    """Return a `write` that fetches the pages of each batch first, for as long as batches need the disk.
+
+    A page fault would read the pages one after another, each with all pages around it.
+    """
+    blocks_read = -1
+
+    def fetch_and_write(written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
+        nonlocal blocks_read
+        before, blocks_read = blocks_read, resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
+        if blocks_read != before:
+            fetch([key for key, _ in written] + deleted)
+        write(written, deleted)
+
+    return fetch_and_write
 
 
 def write_entries(cursor: lmdb.Cursor[bytes], written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from fastkv._core.state.apply import Table
 from fastkv._core.state.store.store_lookup import Span
-from fastkv.kv.store import StoreMeta
+from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
 from tests.kv.machine import delete, segment
 from tests.storage.stores import OpenStore
@@ -90,6 +90,19 @@ def test_scattered_keys_are_fetched_without_the_pages_around_them(tmp_path, valu
         assert all(opened.store.get(key) == bytes(value_bytes) for key in wanted)
         read_bytes = (resource.getrusage(resource.RUSAGE_THREAD).ru_inblock - blocks) * 512
     assert read_bytes <= 1.25 * len(wanted) * (value_bytes + resource.getpagesize())
+
+
+@pytest.mark.parametrize("value_bytes", [1000, 20_000])
+def test_a_checkpoint_reads_only_the_pages_that_it_replaces(tmp_path, value_bytes):
+    keys = [b"%05d" % number for number in range(30_000_000 // value_bytes)]
+    changed = keys[:: len(keys) // 200]
+    with OpenStore(tmp_path, map_bytes=1 << 27) as opened:
+        opened.write(dict.fromkeys(keys, bytes(value_bytes)), 1)
+        evict(tmp_path / DATA_FILE)
+        blocks = resource.getrusage(resource.RUSAGE_SELF).ru_inblock
+        opened.store.fill(Changes(lambda: [(key, bytes(100)) for key in changed]), StoreMeta(2, 1, 2, len(keys)))
+        read_bytes = (resource.getrusage(resource.RUSAGE_SELF).ru_inblock - blocks) * 512
+    assert read_bytes <= (tmp_path / DATA_FILE).stat().st_size / 2
 
 
 def test_a_store_closes_while_records_are_fetched(tmp_path: Path) -> None:

@@ -137,7 +137,18 @@ cdef class LmdbSearch(StoreLookup):
 
         The tree may change concurrently, so corruption is ignored here and left for lookups to report.
         """
-        cdef list keys = [each for each in wanted if isinstance(each, bytes)]
+        self.fetch_keys([each for each in wanted if isinstance(each, bytes)], True)
+        for span in {each for each in wanted if not isinstance(each, bytes)}:
+            if 0 < span.max_record_bytes < self.page_bytes:
+                # A page fault also reads the pages around it, so the values would evict the headers that are wanted.
+                self.walk(span, 0, prefetches=True)
+            self.walk(span, 0)
+
+    def fetch_paths(self, list keys not None):
+        """Like `fetch`, but read only what LMDB needs to replace these keys: the first page of a large value."""
+        self.fetch_keys(keys, False)
+
+    cdef int fetch_keys(self, list keys, bint with_values) except -1:
         cdef Py_ssize_t i, count = len(keys)
         cdef const uint8_t** at = <const uint8_t**>malloc(count * sizeof(uint8_t*) + 1)
         cdef Py_ssize_t* lengths = <Py_ssize_t*>malloc(count * sizeof(Py_ssize_t) + 1)
@@ -151,18 +162,17 @@ cdef class LmdbSearch(StoreLookup):
             with nogil:
                 for i in range(count):
                     if not i % PARALLEL_READS:
-                        self.read_paths(at + i, lengths + i, min(count - i, <Py_ssize_t>PARALLEL_READS))
-                    self.touch(at[i], lengths[i])
+                        self.read_paths(at + i, lengths + i, min(count - i, <Py_ssize_t>PARALLEL_READS), with_values)
+                    if with_values:
+                        self.touch(at[i], lengths[i])
         finally:
             free(at)
             free(lengths)
-        for span in {each for each in wanted if not isinstance(each, bytes)}:
-            if 0 < span.max_record_bytes < self.page_bytes:
-                # A page fault also reads the pages around it, so the values would evict the headers that are wanted.
-                self.walk(span, 0, prefetches=True)
-            self.walk(span, 0)
+        return 0
 
-    cdef void read_paths(self, const uint8_t** keys, const Py_ssize_t* lengths, Py_ssize_t count) noexcept nogil:
+    cdef void read_paths(
+        self, const uint8_t** keys, const Py_ssize_t* lengths, Py_ssize_t count, bint with_values
+    ) noexcept nogil:
         """Read the missing pages of these keys in parallel. A page fault would read one at a time, and all around it.
         """
         cdef PageRun[PARALLEL_READS] missing
@@ -172,7 +182,9 @@ cdef class LmdbSearch(StoreLookup):
         for _ in range(MAX_READ_ROUNDS):
             waiting = 0
             for i in range(count):
-                if self.locate(keys[i], lengths[i], &record, &nbytes, True, False, &missing[waiting]) == ON_DISK:
+                if self.locate(keys[i], lengths[i], &record, &nbytes, True, False, &missing[waiting]) != ON_DISK:
+                    continue
+                if with_values or self.note_missing(missing[waiting].first, 1, &missing[waiting]):
                     self.prefetch(missing[waiting].first, missing[waiting].count)
                     waiting += 1
             if not waiting:
