@@ -155,23 +155,25 @@ def _commands(results: Results) -> Rows:
     for name in COMMANDS:
         columns = [results["commands"]["rates"][variant][name] for variant in ("many", "many-pipelined")]
         columns.append({system: [loop for loop, _ in rounds] for system, rounds in results["cpu"][name].items()})
-        pairs = [(each["fastkv"], list(map(truediv, each["fastkv"], each["valkey"]))) for each in columns]
-        yield name.upper(), *(median(rounds) for pair in pairs for rounds in pair)
+        cells: list[str | float] = [name.upper()]
+        for each in columns:
+            cells += median(each["fastkv"]), with_range(list(map(truediv, each["fastkv"], each["valkey"])))
+        yield cells
 
 
 def _queues(results: Results) -> Rows:
-    yield "Jobs per second", "fastkv", "Valkey", "Ratio"
+    yield "Jobs per second", "fastkv", "Valkey", "Ratio (range)"
     for library in "Celery", "BullMQ":
         for phase in "enqueue", "process":
             rounds = results["queues"][library.lower()]
-            ours, theirs = (median(each[phase] for each in rounds[system]) for system in ("fastkv", "valkey"))
-            yield f"{library}, {phase}", ours, theirs, ours / theirs
+            ours, theirs = ([each[phase] for each in rounds[system]] for system in ("fastkv", "valkey"))
+            yield f"{library}, {phase}", median(ours), median(theirs), with_range(list(map(truediv, ours, theirs)))
 
 
 def _etcd(results: Results) -> Rows:
-    yield "Load", "fastkv", "etcd"
+    yield "Load (range)", "fastkv", "etcd"
     for load in results["etcd"]["loads"]:
-        yield f"{load['load'].capitalize()}: {load['unit']}", *map(median, load["rounds"].values())
+        yield f"{load['load'].capitalize()}: {load['unit']}", *map(with_range, load["rounds"].values())
     yield "Idle leader: % of a core", *(100 * results["idle"][name]["the leader"] for name in ("3 nodes", "etcd"))
 
 
@@ -193,9 +195,9 @@ def _shards(results: Results) -> Rows:
 
 def _overhead(results: Results) -> Rows:
     rates = [results["encryption"]["throughput"][operation] for operation in ("put", "get")]
-    yield "Share of the rate that remains", "Writes", "Reads"
+    yield "Share of the rate that remains (range)", "Writes", "Reads"
     for label, on, off in ("Authentication", "authenticated", "peer TLS"), ("With TLS too", "encrypted", "open"):
-        yield label, *(median(map(truediv, each[on], each[off])) for each in rates)
+        yield label, *(with_range(list(map(truediv, each[on], each[off]))) for each in rates)
 
 
 def _pauses(results: Results) -> Rows:
