@@ -128,8 +128,8 @@ def _last_key(page: Page) -> bytes:
     return [key for key, _ in page][-1]
 
 
-async def delete_in_batches(store: Store, keys: DeleteRange, patience: Patience) -> None:
-    """Delete a range, with as many keys in each write as fit. After a FastKVError, some keys may be deleted."""
+async def delete_in_batches(store: Store, keys: DeleteRange, patience: Patience, max_keys: int) -> None:
+    """Delete a range, with up to `max_keys` in each write. After a FastKVError, some keys may be deleted."""
 
     async def skip_pages(request: Range) -> Page:
         """Return the last page of a batch of `request.limit` keys. A node's pages are much shorter."""
@@ -154,7 +154,7 @@ async def delete_in_batches(store: Store, keys: DeleteRange, patience: Patience)
                 raise TooManyKeys("the shard is deleting the keys of a split; retry afterwards") from None
             await delete(batch, batch_keys // 2)
 
-    await delete(keys, MAX_KEYS_PER_ENTRY)
+    await delete(keys, min(max_keys, MAX_KEYS_PER_ENTRY))
 
 
 async def delete_each_key(store: Store, keys: DeleteRange, tally: Tally, *, only_old: bool = False) -> None:

@@ -4,6 +4,7 @@ SELECT does not depend on the cluster's protocol version. While the cluster cann
 write to one fails instead. A failed SELECT would be worse: ioredis only logs it, and then uses database 0.
 
 The engine executes a flush, as it does in a transaction or script. If it cannot log each key, ranges are deleted.
+Every node reads the strings that it deletes, so a store that may not be in memory is always flushed in batches.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, to_reply, try_service
 from fastkv.api.redis.session import Session
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError, error_for
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.paged_deletion import Patience, delete_in_batches
@@ -29,6 +31,9 @@ from fastkv.wire.requests import Delete, DeleteRange, Range, Txn
 FIRST_KEY = b"\0"
 BATCH_PATIENCE_S = 30.0
 """How long a flush repeats one batch."""
+MAX_ATOMIC_BYTES = 1 << 30
+BATCH_BYTES = 16 << 20
+"""The size of the keys and values in one batch, if they have the average size."""
 _NEEDS_RANGES = frozenset({Status.TRANSACTION_TOO_LARGE.name, Status.UNSUPPORTED.name})
 
 
@@ -56,18 +61,20 @@ async def flush_all(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def _flush(session: Session, command: list[bytes], databases: Sequence[int]) -> Reply:
     prefix = [DIRECT_FLUSH, b"%d" % databases[0], b"%d" % (databases[-1] + 1)]
     request = CommandRequest([[*prefix, *command]], tracking=session.tracking)
+    is_large = _exceeds_memory(session, databases)
     with session.shared_deadline():
         try:
-            return to_reply(await session.write(request))
+            if not is_large:
+                return to_reply(await session.write(request))
         except CommandError as error:
             if error.code not in _NEEDS_RANGES:
                 raise
-        if not is_flush_mode(command[1:]):      # an older leader has not checked it
+        if not is_flush_mode(command[1:]):      # the engine may not have checked it
             raise CommandError(SYNTAX_ERROR)
         if not session.service.capabilities.databases:     # the engine has waited for a read round
             databases = databases[:1]
         is_done = False
-        if await _may_fit_one_entry(session, databases):
+        if await _may_fit_one_entry(session, databases) and not is_large:
             async with session.timeout(Status.OUTCOME_UNKNOWN):
                 is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
     if not is_done:
@@ -75,6 +82,12 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
     if (tracker := session.tracker) is not None:
         tracker.invalidate_all()        # this node may not have applied the deletions yet
     return OK
+
+
+def _exceeds_memory(session: Session, databases: Iterable[int]) -> bool:
+    live_bytes = session.service.status().live_bytes
+    budget = MemoryBudget.of(session.service.config.limits.memory_bytes)
+    return sum(live_bytes.get(db, 0) for db in databases) > budget.share(1, MAX_ATOMIC_BYTES)
 
 
 async def _may_fit_one_entry(session: Session, databases: Iterable[int]) -> bool:
@@ -87,9 +100,11 @@ async def _may_fit_one_entry(session: Session, databases: Iterable[int]) -> bool
 async def _flush_in_batches(session: Session, databases: Iterable[int]) -> None:
     store = _SessionStore(session)
     patience = Patience(BATCH_PATIENCE_S, session.service.request_time)
+    status = session.service.status()
     try:
         for db in databases:
-            await delete_in_batches(store, DeleteRange(FIRST_KEY, b"", db), patience)
+            batch_keys = BATCH_BYTES * status.databases.get(db, 1) // max(1, status.live_bytes.get(db, 0))
+            await delete_in_batches(store, DeleteRange(FIRST_KEY, b"", db), patience, max(2, batch_keys))
     except FastKVError as error:
         raise CommandError(f"UNCERTAIN the flush may have deleted only some keys: {error}", error.code) from None
 

@@ -225,6 +225,17 @@ def test_a_flush_of_too_many_keys_does_not_try_one_entry(served, conn, monkeypat
     assert [count for count in counts if count] == batches
 
 
+def test_a_flush_of_more_than_the_memory_uses_batches_of_a_limited_size(served, conn, monkeypatch):
+    store(conn, [f"{number:02}" for number in range(10)])
+    counts = record_deletions(monkeypatch)
+    live_bytes = served.session(conn).service.status().live_bytes[0]
+    monkeypatch.setattr(databases, "MAX_ATOMIC_BYTES", live_bytes - 1)
+    monkeypatch.setattr(databases, "BATCH_BYTES", live_bytes // 2)
+    assert "syntax" in str(conn("flushdb never"))
+    assert (conn("flushdb"), conn("dbsize")) == (OK, 0)
+    assert counts == [4, 6]
+
+
 def test_a_flush_gives_up_without_progress(served, monkeypatch):
     monkeypatch.setattr(databases, "BATCH_PATIENCE_S", 0)
     with pytest.raises(CommandError, match="UNCERTAIN the flush"):
