@@ -852,6 +852,7 @@ paths:
                 http: {$ref: "#/components/schemas/OptionalHostPort"}
                 vote: {type: boolean, default: true, description: Promote the member once it has caught up}
                 replaces: {type: string, description: A voter to remove when the new member is promoted}
+                site: {type: string, default: default, description: Only the active site's members vote}
       responses:
         "200": {$ref: "#/components/responses/Members"}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -1814,6 +1815,10 @@ components:
           type: array
           description: Empty unless the cluster is sharded
           items: {type: object, required: [name, slots, epoch, nodes, state, leader]}
+        sites:
+          type: array
+          description: Empty unless the cluster has sites
+          items: {type: object, required: [name, state, members, reachable, lag_s]}
         now_ms: {$ref: "#/components/schemas/Moment"}
         members:
           type: array

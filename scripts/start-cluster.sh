@@ -3,11 +3,12 @@
 # builds fastkv. Works from any directory.
 #
 #   scripts/start-cluster.sh [--clean] [--nodes N] [--data-dir D] [--base-http-port B] [--base-raft-port B]
-#                            [--shards N] [--postgres DSN] [--detach]
+#                            [--shards N] [--sites N] [--postgres DSN] [--detach]
 #
 #   --clean             delete the previous cluster's data first
 #   --nodes N           number of nodes (3)
 #   --shards N          start N such clusters as shards, with Redis Cluster ports from 7000
+#   --sites N           start the nodes in each of the sites a, b and so on
 #   --data-dir D        data directory (data/cluster in the project)
 #   --base-etcd-port B  node-i serves etcd clients on B + i - 1 (2379, or 0 for none; none with --base-raft-port)
 #   --base-http-port B  node-i serves HTTP on B + i - 1 (8081)

@@ -22,7 +22,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "_core": {"model", "rdb"},
     "codec": {"_core", "support"},
     "errors": {"codec"},
-    "config": {"errors", "rdb", "support", "version"},
+    "config": {"errors", "model", "rdb", "support", "version"},
     "raft": {"_core", "model", "support"},
     "storage": {"_core", *LEAVES},
     "wire": {"_core", *LEAVES},
@@ -50,7 +50,7 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 RAFT_MAY_IMPORT = {
     "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
     "fastkv._core.codes", "fastkv._core.marks", "fastkv.support.invariants", "fastkv._core.log.entry",
-    "fastkv.model.raft_log_types", "itertools", "json", "math", "operator", "random", "typing",
+    "fastkv.model.raft_log_types", "fastkv.model.sites", "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip
 """Everything that consensus may know of: no clock, no sockets, no files, no threads."""
 

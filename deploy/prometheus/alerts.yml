@@ -24,9 +24,11 @@ groups:
             docs/operations.md.
           runbook: "docs/failures.md#fastkvnodedown"
 
+      # A Prometheus that scrapes only a standby site sees no leader.
       - alert: FastkvNoLeader
         expr: >-
           sum by (job) (fastkv_server_is_leader) == 0
+          unless on (job) (fastkv_server_has_leader == 1 and on (job, instance) fastkv_site_lag_seconds)
           or (count by (job) (fastkv:up == 0) == count by (job) (fastkv:up))
         for: 30s
         labels:
@@ -361,6 +363,30 @@ groups:
             The node will soon refuse connections, to keep file descriptors available for its log.
             What to do: check fastkv_connections for a connection leak, or raise LimitNOFILE and limits.connections.
           runbook: "docs/failures.md#fastkvfewfilesleft"
+
+      - alert: FastkvSiteLagging
+        expr: min by (job, site) (fastkv_site_lag_seconds) > 30
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Site {{ $labels.site }} of {{ $labels.job }} lags by more than 30 seconds"
+          description: >-
+            The loss of the active site would lose the writes of that time.
+            What to do: run fastkv site status, and check the site's nodes and the link to them.
+          runbook: "docs/failures.md#fastkvsitelagging"
+
+      - alert: FastkvSiteSuperseded
+        expr: fastkv_site_superseded == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} serves nothing, because another site was promoted"
+          description: >-
+            The node may have writes that the promoted site lacks.
+            What to do: run fastkv site rejoin, which saves them first.
+          runbook: "docs/failures.md#fastkvsitesuperseded"
 
       - alert: FastkvShardUnreachable
         expr: fastkv_shards_unreachable > 0

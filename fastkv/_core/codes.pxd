@@ -44,6 +44,7 @@ cpdef enum Opcode:
     PEER_REQUEST = 0x4C    # about a node's Redis clients, or for its history
     PEER_REPLY = 0x4D
     RECENT_READS = 0x4E    # the keys that a follower has served, for LRU eviction
+    RELAY = 0x4F           # an APPEND that one member of a site passes on to the others
 
 cpdef enum Status:
     OK = 0
@@ -248,4 +249,5 @@ cpdef enum:
     SHARDS_MIN_VERSION = 10               # SHARD, ENTRY_SHARDS and ENTRY_COPY
     LARGE_KEY_MIN_VERSION = 11            # keys and range ends longer than OLD_KEY_BYTES
     LARGE_VALUE_MIN_VERSION = 11          # values longer than SMALLER_VALUE_BYTES
+    SITES_MIN_VERSION = 11                # sites, RELAY, and lease IDs that follow the revision's block
     MANY_LEASES_MIN_VERSION = 11          # the number of leases follows `RequestLimits`

@@ -63,6 +63,7 @@ LIMITS_MIN_VERSION: int
 SHARDS_MIN_VERSION: int
 LARGE_KEY_MIN_VERSION: int
 LARGE_VALUE_MIN_VERSION: int
+SITES_MIN_VERSION: int
 MANY_LEASES_MIN_VERSION: int
 
 class Opcode(IntEnum):
@@ -106,6 +107,7 @@ class Opcode(IntEnum):
     PEER_REQUEST = 0x4C
     PEER_REPLY = 0x4D
     RECENT_READS = 0x4E
+    RELAY = 0x4F
 
 class Status(IntEnum):
     OK = 0

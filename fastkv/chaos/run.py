@@ -36,12 +36,14 @@ from fastkv.chaos.operations import Operation
 from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES, schedule
+from fastkv.chaos.site_loss import lose_active_site
 from fastkv.chaos.workloads.compactor import Compactor
 from fastkv.chaos.workloads.etcd_adapter import EtcdAdapter, why_unavailable
 from fastkv.chaos.workloads.keys import name_of
 from fastkv.chaos.workloads.queue_workload import QueueWorkload
 from fastkv.chaos.workloads.watchers import Watchers
 from fastkv.chaos.workloads.workload import HOT_DATABASES, HOT_PREFIX, Workload
+from fastkv.errors import FastKVError
 
 HISTORY = "history.jsonl"
 QUEUE_HISTORY = "queues.jsonl"
@@ -71,7 +73,8 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     Raises ClusterError if the cluster does not start, and PrerequisiteError if a tool is missing. If cancelled, it
     kills all processes and writes no verdict.
     """
-    names = [f"node-{number}" for number in range(1, plan.nodes + 1)]
+    sites = MODES[plan.mode].sites
+    names = [f"node-{number}" for number in range(1, plan.nodes * (len(sites) or 1) + 1)]
     network: Network = NamespaceNetwork(names) if plan.network == "namespaces" else ProxyNetwork(names, seed=plan.seed)
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
     if (no_etcd := why_unavailable()) is not None:
@@ -82,9 +85,9 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
         await network.start()
         cluster = running.enter_context(RunCluster(
             plan.directory, network, log_bytes=MODES[plan.mode].log_bytes, etcd=no_etcd is None,
-            pop_recovery=plan.pop_recovery,
+            pop_recovery=plan.pop_recovery, sites=sites,
         ))  # fmt: skip
-        progress.log(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
+        progress.log(f"{plan.mode}, seed {plan.seed}: starting {len(names)} nodes in {plan.directory}")
         await _start_all(cluster)
         with Recorder(plan.directory / HISTORY) as recorder, (plan.directory / QUEUE_HISTORY).open("wb") as jobs:
             async with AsyncExitStack() as stack:
@@ -98,6 +101,9 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
                 if not record.convergence.divergence:
                     for pair in watchers:
                         await pair.catch_up()
+        if sites and not (record.convergence.divergence or record.errors):
+            progress.log("cutting off the active site, and promoting the other")
+            await _lose_site(cluster, record)
         await _stop_all(cluster, record)
     progress.update("checking the history for linearizability")
     history = read_history(plan.directory / HISTORY)
@@ -112,12 +118,22 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
 
 
 async def _start_all(cluster: RunCluster) -> None:
+    await cluster.set_rules({})
     for node in cluster:
         node.start()
     try:
         await cluster.wait_for_leader()
     except WaitTimeoutError as error:
         raise ClusterError(str(error)) from None
+
+
+async def _lose_site(cluster: RunCluster, record: RunRecord) -> None:
+    try:
+        record.errors += await lose_active_site(cluster)
+    except (WaitTimeoutError, FastKVError) as error:
+        record.errors.append(f"{error}, after the loss of a site")
+    else:
+        record.convergence.divergence = (await check_convergence(cluster, {})).divergence
 
 
 async def _stop_all(cluster: RunCluster, record: RunRecord) -> None:

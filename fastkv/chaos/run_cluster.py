@@ -6,11 +6,14 @@ Blocking calls run on threads, because the run's event loop carries the traffic 
 from __future__ import annotations
 
 import asyncio
+import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from fastkv.chaos.injection.network import Network
+from fastkv.chaos.injection.network import DELAY, Network
+from fastkv.chaos.injection.proxy import Rule
 from fastkv.chaos.local.cluster import Cluster, agreed_leader
 from fastkv.chaos.local.node import NO_RESPONSE, Node
 from fastkv.chaos.local.polling import until
@@ -18,6 +21,7 @@ from fastkv.chaos.local.polling import until
 KIB = 1024
 LOG_BYTES = 64 * KIB
 POLL_INTERVAL_S = 0.02
+SITE_DELAY_S = 0.05
 
 
 class RunCluster(Cluster):
@@ -29,13 +33,13 @@ class RunCluster(Cluster):
 
     def __init__(
         self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES, etcd: bool = False,
-        pop_recovery: bool = False,
+        pop_recovery: bool = False, sites: Sequence[str] = (),
     ) -> None:  # fmt: skip
         self.network = network
         self.names = list(network.addresses)
         self.unexpected_exits: list[str] = []
         """A message for each node that crashed or did not stop cleanly."""
-        super().__init__(directory, len(self.names), etcd=etcd, settings={
+        super().__init__(directory, len(self.names), etcd=etcd, sites=sites, settings={
             "cluster": {"name": "chaos"},
             "server": {"redis_pop_recovery": pop_recovery},
             "security": {"insecure": not self.endpoints.startswith("127.")},
@@ -90,6 +94,36 @@ class RunCluster(Cluster):
 
         leader: Node = await until(agreed, what=f"one leader; see {self.directory}", every_s=POLL_INTERVAL_S)
         return leader.node_id
+
+    async def set_rules(self, rules: dict[tuple[str, str], Rule]) -> None:
+        """Replace the network's rules. The other links between sites keep their delay."""
+        distance = self.between_sites(Rule(delay_s=SITE_DELAY_S)) if DELAY in self.network.capabilities else {}
+        await self.network.set_rules(distance | rules)
+
+    def between_sites(self, rule: Rule) -> dict[tuple[str, str], Rule]:
+        """Return rules that apply `rule` to all links between two sites."""
+        return {(one.node_id, other.node_id): rule for one in self for other in self if one.site != other.site}
+
+    def other_site(self, site: str) -> str:
+        """Return the name of a different site."""
+        return next(node.site for node in self if node.site != site)
+
+    async def run_site_command(self, site: str, *arguments: str) -> bytes:
+        """Repeat a `fastkv site` command at a site's nodes until it succeeds, and return its JSON output."""
+        command = [sys.executable, "-m", "fastkv", "site", *arguments, "--json", "--endpoints", self.endpoints_in(site)]
+
+        async def attempt() -> bytes | None:
+            with (self.directory / "site.log").open("ab") as log:
+                process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE, stderr=log)
+                try:
+                    output, _ = await process.communicate()
+                finally:
+                    if process.returncode is None:
+                        process.kill()
+                log.write(output)
+            return None if process.returncode else output
+
+        return bytes(await until(attempt, what=f"`fastkv site {arguments[0]}`; see {self.directory / 'site.log'}"))
 
     async def remove(self, name: str) -> None:
         """Remove a member, and stop it."""

@@ -67,4 +67,4 @@ class RunRecord:
     queues: QueueReport | None = None
     unexpected_exits: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-    """Errors that aborted the fault schedule."""
+    """Errors that aborted the fault schedule, and violations after the loss of a site."""

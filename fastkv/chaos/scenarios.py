@@ -1,4 +1,4 @@
-"""The three modes of a run: their faults, the frequency and duration of faults, and their workloads.
+"""The modes of a run: their faults, the frequency and duration of faults, and their workloads.
 
 The schedule depends only on the seed. Each round injects all of the mode's faults in shuffled order, so no fault is
 absent for long. The first faults are fixed, so that even a short run includes the mode's main faults.
@@ -54,6 +54,8 @@ class Mode:
     """How much log the nodes retain for lagging followers: a few seconds of writes."""
     required: tuple[str, ...] = ()
     """Faults without which the run is inconclusive."""
+    sites: tuple[str, ...] = ()
+    """Each has the run's number of nodes. The run then ends with the loss of the active one."""
 
 
 PROCESSES = (
@@ -78,6 +80,15 @@ PARTITIONS = (
     FaultSpec("cut-clients", 1, (0.7, 2.0)),
     FaultSpec("flapping", 1, (1.0, 2.5)),
 )
+SITES = (
+    FaultSpec("switch-site", 4, (0.5, 1.5)),
+    FaultSpec("cut-sites", 2, (1.0, 4.0)),
+    FaultSpec("lossy-sites", 1, (1.0, 3.0)),
+    FaultSpec("kill-leader", 1, (1.0, 2.5)),
+    FaultSpec("kill-follower", 1, (0.5, 3.0)),
+    FaultSpec("isolate-leader", 1, (0.7, 2.5)),
+    FaultSpec("isolate-node", 1, (0.7, 2.5)),
+)
 MODES = {
     mode.name: mode
     for mode in (
@@ -88,6 +99,8 @@ MODES = {
         Mode("load-test-with-failures", ("kill-leader", "isolate-leader"), (*PROCESSES, *PARTITIONS), (2.0, 4.0),
              WorkloadSpec(32, 4, 8, 0.03, (256, 16_384), 8), 16 * 1024 * KIB,
              required=("kill-leader", "isolate-leader")),
+        Mode("two-sites", ("switch-site", "cut-sites"), SITES, (0.8, 2.0), WorkloadSpec(6, 1, 3, 0.03, (16, 512), 3),
+             512 * KIB, required=("switch-site", "cut-sites"), sites=("a", "b")),
     )
 }  # fmt: skip
 """The modes by name."""

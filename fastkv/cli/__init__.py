@@ -38,6 +38,7 @@ COMMANDS = {
     "member": "fastkv.cli.member:member",
     "leader": "fastkv.cli.member:leader",
     "shard": "fastkv.cli.shard.command:shard",
+    "site": "fastkv.cli.site.command:site",
     "quota": "fastkv.cli.space:quota",
     "defrag": "fastkv.cli.space:defrag",
     "config": "fastkv.cli.config:config",

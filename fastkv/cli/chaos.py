@@ -28,6 +28,7 @@ MODES = {
     "random-failures": "Kill, pause, restart and replace nodes, and make links slow, lossy or half-open.",
     "network-partition": "Partition the network: one-way, two-way, isolated leader, split and flapping.",
     "load-test-with-failures": "Inject both kinds of faults less often, with many more clients and larger values.",
+    "two-sites": "Switch between two distant sites under faults. Then cut off the active one, and promote the other.",
 }
 DEFAULT_OUTPUT = Path("data") / "chaos"
 SEED_LIMIT = 1 << 32

@@ -44,6 +44,7 @@ from fastkv.cli.scope import Scope, shard_scope
 from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
 from fastkv.model.shard_map import MAX_SHARDS
+from fastkv.model.sites import MAX_SITES
 
 DEFAULT_DATA_DIR = str(DEFAULT_CLUSTER["cluster"]["data_dir"])
 MAX_NODES = 99
@@ -69,6 +70,7 @@ def cluster() -> None:
     "--shards", type=click.IntRange(1, MAX_SHARDS),
     help="Start this many clusters as shards, with Redis Cluster ports from 7000 unless others are given.",
 )
+@click.option("--sites", type=click.IntRange(2, MAX_SITES), help="Start the nodes in each of the sites a, b and so on.")
 @data_dir_option
 @click.option("--base-http-port", type=int, help="The HTTP port of node-1. Other nodes use the following ports.")
 @click.option("--base-raft-port", type=int, help="The binary protocol port of node-1. Others use the following ports.")
@@ -103,6 +105,7 @@ def up(
     config: Path | None,
     nodes: int | None,
     shards: int | None,
+    sites: int | None,
     data_dir: Path | None,
     base_http_port: int | None,
     base_etcd_port: int | None,
@@ -127,6 +130,7 @@ def up(
       fastkv cluster up --config config/multi-node-cluster.yaml
       fastkv cluster up --secure
       fastkv cluster up --shards 3
+      fastkv cluster up --sites 2
       fastkv cluster up --nodes 5 --base-http-port 8181 --base-raft-port 9101 --data-dir /tmp/five --detach
     """
     require_server()
@@ -146,6 +150,7 @@ def up(
             base_http_port=base_http_port,
             redis_cluster_ports=_ports_from(base_redis_cluster_port or (shards and REDIS_CLUSTER_PORT)),
             shards=shards or 0,
+            sites=sites or 0,
             base_raft_port=base_raft_port,
             postgres=postgres,
             secure=secure,
@@ -370,7 +375,8 @@ def _print_addresses(plan: ClusterPlan, leader: str) -> None:
         etcd = f"   etcd {scheme}://{address.http._replace(port=etcd_port)}" if etcd_port else ""
         cluster_port = plan.nodes[name].server.redis_cluster_port
         redis = f"   Redis Cluster {address.raft._replace(port=cluster_port)}" if cluster_port else ""
-        _announce(f"  {name}   {scheme}://{address.http}   binary protocol {address.raft}{etcd}{redis}")
+        site = f"   site {address.site}" if address.site else ""
+        _announce(f"  {name}{site}   {scheme}://{address.http}   binary protocol {address.raft}{etcd}{redis}")
     one, other = addresses[first.node_id].http, list(addresses.values())[-1].http
     if plan.secure is not None:
         _announce("to connect as the administrator:")

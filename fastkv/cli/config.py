@@ -137,6 +137,7 @@ def _settings(node_config: NodeConfig) -> dict[str, Any]:
             for node_id, address in values.nodes.items():
                 settings[f"cluster.nodes.{node_id}.raft"] = str(address.raft)
                 settings[f"cluster.nodes.{node_id}.http"] = str(address.http)
+                settings |= {f"cluster.nodes.{node_id}.site": address.site} if address.site else {}
     return settings
 
 

@@ -15,6 +15,7 @@ from fastkv.cli.shard_choice import connect_to_shard, select_shard
 from fastkv.client import Client
 from fastkv.client.addresses import Address
 from fastkv.errors import ChangeRefused
+from fastkv.model.sites import DEFAULT_SITE
 from fastkv.wire.members import MemberStatus
 
 
@@ -49,24 +50,27 @@ def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.argument("http", default="")
 @click.option("--learner", is_flag=True, help="Keep the node as a non-voting learner.")
 @click.option("--replaces", default="", metavar="NODE_ID", help="A dead voter to remove when the new node is promoted.")
+@click.option("--site", default="", metavar="NAME", help="The node's site. [default: default]")
 @cluster_options
 @shard_scope(Scope.ONE, changes=True)
 def add(
-    node_id: str, raft: str, http: str, learner: bool, replaces: str, endpoints: str, timeout_s: float, as_json: bool
-) -> None:
+    node_id: str, raft: str, http: str, learner: bool, replaces: str, site: str, endpoints: str, timeout_s: float,
+    as_json: bool,
+) -> None:  # fmt: skip
     """Add NODE_ID to the cluster.
 
     RAFT is its binary protocol address and HTTP is its HTTP address, both as host:port. Start the node with `fastkv
-    serve --join`. It joins as a learner and becomes a voter once it has caught up. The command fails if
-    something else answers at RAFT, and warns if nothing does.
+    serve --join`. It joins as a learner and becomes a voter once it has caught up, if its site is the active one. The
+    command fails if something else answers at RAFT, and warns if nothing does.
 
     \b
     Example:
       fastkv member add node-4 localhost:9004 localhost:8084
       fastkv member add node-5 db5:9001 db5:8081 --replaces node-2
+      fastkv member add west-1 west-1:9001 west-1:8081 --site west
     """
     request = {"do": "add", "id": node_id, "raft": raft, "http": http, "vote": not learner, "replaces": replaces}
-    _execute(request, endpoints, timeout_s, as_json)
+    _execute(request | ({"site": site} if site else {}), endpoints, timeout_s, as_json)
 
 
 @member.command()
@@ -167,7 +171,8 @@ def _check_addresses(request: dict[str, Any], endpoints: str, timeout_s: float) 
         return ""       # the cluster refuses it, as it does the next case
     if is_new == (request["id"] in cluster.members):
         return ""
-    warning = check_address(cluster, request["id"], address, timeout_s)
+    site = request.get("site", DEFAULT_SITE) if is_new else ""
+    warning = check_address(cluster, request["id"], address, timeout_s, site=site)
     if warning and is_new:
         return f"{warning}. It stays a learner without data until it runs there with --join"
     return warning
@@ -189,5 +194,7 @@ def _show(members: list[MemberStatus]) -> None:
     for one in members:
         role = "leader" if one["is_leader"] else one["role"]
         match = "" if one["match"] is None else str(one["match"])
-        rows.append(((one["id"], role, one["raft"], one["http"], match), "green" if one["is_leader"] else None))
-    print_table(("member", "role", "binary protocol", "HTTP", "entries"), rows)
+        site = [one["site"]] if "site" in one else []
+        rows.append(((one["id"], *site, role, one["raft"], one["http"], match), "green" if one["is_leader"] else None))
+    site_heading = ["site"] if any("site" in one for one in members) else []
+    print_table(("member", *site_heading, "role", "binary protocol", "HTTP", "entries"), rows)

@@ -7,7 +7,7 @@ from fastkv.client.addresses import Address
 from fastkv.errors import ChangeRefused, ProtocolError, Unavailable, WrongCluster
 
 
-def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: float) -> str:
+def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: float, *, site: str = "") -> str:
     """Return a warning if the node was not found at the address, and otherwise "".
 
     Raises ChangeRefused if something else answers there.
@@ -17,10 +17,11 @@ def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: 
         node_id: The node that the operator expects.
         address: Its binary protocol address.
         timeout_s: The command's --timeout.
+        site: The site that a new member is added to.
     """
     (found,) = identify([address], timeout_s, cluster=cluster.cluster)
     if isinstance(found, Identity):
-        mistake = _describe_mismatch(cluster, node_id, found)
+        mistake = _describe_mismatch(cluster, node_id, site, found)
     elif isinstance(found, WrongCluster):
         mistake = f"{address} is a node of another cluster ({found})"
     elif isinstance(found, ProtocolError):
@@ -36,10 +37,12 @@ def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: 
     raise ChangeRefused(f"{mistake}; nothing was changed")
 
 
-def _describe_mismatch(cluster: Identity, node_id: str, found: Identity) -> str:
+def _describe_mismatch(cluster: Identity, node_id: str, site: str, found: Identity) -> str:
     """Return why a node with the cluster's name is not the expected one, or "" if it is."""
     if found.node_id != node_id:
         return f"{found.address} is {found.node_id}, not {node_id}"
+    if site and (configured := found.status.get("configured_site", site)) != site:
+        return f"{node_id} at {found.address} is configured for site {configured!r}: pass --site {configured}"
     is_ahead = node_id not in cluster.members and found.commit_index > cluster.commit_index     # as after a restore
     if is_ahead or (found.commit_index and not cluster.knows(found)):
         return (

@@ -13,12 +13,13 @@ import click
 from fastkv.cli.client_factory import client_tls, credentials
 from fastkv.cli.node_status import connect_timeout
 from fastkv.client.addresses import Address, parse_endpoints
+from fastkv.client.connection import Reply
 from fastkv.client.dialer import Dialer
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.settings import Settings
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Opcode, Status
-from fastkv.errors import FastKVError
+from fastkv.errors import FastKVError, OutcomeUnknown, Unavailable, error_for
 from fastkv.model.shard_map import Shard
 from fastkv.wire.client import RESERVE_CLIENT_ID
 from fastkv.wire.shards import STANDBY
@@ -65,10 +66,7 @@ def identify(addresses: Sequence[Address], timeout_s: float, *, cluster: str = "
 
     With `cluster`, a node of another one answers with WrongCluster, even if it would not accept the credentials.
     """
-    settings = Settings(
-        connect_timeout_s=connect_timeout(timeout_s), cluster=cluster, credentials=credentials(), tls=client_tls(),
-        client_id=RESERVE_CLIENT_ID,
-    )  # fmt: skip
+    settings = _settings(timeout_s, cluster)
 
     async def ask_all() -> list[Identity | Exception]:
         return await asyncio.gather(*(_ask(address, settings) for address in addresses))
@@ -76,22 +74,44 @@ def identify(addresses: Sequence[Address], timeout_s: float, *, cluster: str = "
     return asyncio.run(ask_all())
 
 
-async def _ask(address: Address, settings: Settings) -> Identity | Exception:
+def send_admin(node: Identity, request: dict[str, Any], timeout_s: float) -> None:
+    """Send an ADMIN request once, to this very node, even if it has no leader. Raises FastKVError."""
+    settings = _settings(timeout_s, node.cluster)
     try:
-        connection = await Dialer(settings).open(address)
-    except (OSError, FastKVError) as error:
-        return error
+        reply = asyncio.run(_request(node.address, settings, Opcode.ADMIN, json.dumps(request).encode(), timeout_s))
+    except OSError as error:
+        raise Unavailable(f"cannot connect to {node.node_id} at {node.address}: {error}") from None
+    except (ConnectionLostError, DeadlinePassedError):
+        raise OutcomeUnknown(f"no response from {node.node_id} at {node.address}") from None
+    if reply.status != Status.OK:
+        raise error_for(reply.status, str(json.loads(reply.body)["error"]))
+
+
+def _settings(timeout_s: float, cluster: str) -> Settings:
+    return Settings(
+        connect_timeout_s=connect_timeout(timeout_s), cluster=cluster, credentials=credentials(), tls=client_tls(),
+        client_id=RESERVE_CLIENT_ID,
+    )  # fmt: skip
+
+
+async def _request(address: Address, settings: Settings, opcode: int, body: bytes, timeout_s: float) -> Reply:
+    connection = await Dialer(settings).open(address)
     try:
-        deadline = asyncio.get_running_loop().time() + settings.connect_timeout_s
-        reply = await connection.request(Opcode.STATUS, b"", deadline)
-    except (ConnectionLostError, DeadlinePassedError) as error:
-        return error
+        return await connection.request(opcode, body, asyncio.get_running_loop().time() + timeout_s)
     finally:
         connection.lose(ClientClosed())
         await connection.closed
+
+
+async def _ask(address: Address, settings: Settings) -> Identity | Exception:
+    try:
+        reply = await _request(address, settings, Opcode.STATUS, b"", settings.connect_timeout_s)
+    except (OSError, FastKVError, ConnectionLostError, DeadlinePassedError) as error:
+        return error
     if reply.status != Status.OK:
         return error_from_reply(reply)
-    return Identity(address, connection.hello.cluster, connection.hello.node_id, json.loads(reply.body))
+    hello = reply.connection.hello
+    return Identity(address, hello.cluster, hello.node_id, json.loads(reply.body))
 
 
 def require_related(endpoints: str, timeout_s: float) -> list[Identity]:

@@ -2,12 +2,14 @@
 
 A client that was given a peer address is on the nodes' own network, and prefers those. Any other prefers the advertised
 ones. The other kind remains as a fallback, because one deployment has clients on both sides.
+
+A client uses only the sites that its endpoints lead to.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from fastkv.client.addresses import Address
 from fastkv.model.shard_map import Shard
@@ -37,6 +39,20 @@ class Location(NamedTuple):
         return list(dict.fromkeys(map(Address.parse, texts)))
 
 
+def _is_listed(endpoints: Collection[Address], *addresses: str) -> bool:
+    return any(Address.parse(address) in endpoints for address in addresses if address)
+
+
+def usable_nodes(status: Mapping[str, Any], endpoints: Collection[Address]) -> dict[str, Any]:
+    """Return the nodes in a STATUS response that are in the site of the responding node, or of an endpoint."""
+    sites = {
+        node.get("site")
+        for name, node in status["nodes"].items()
+        if name == status.get("local_node_id") or _is_listed(endpoints, node["address"], node.get("advertised_address"))
+    }
+    return {name: node for name, node in status["nodes"].items() if node.get("site") in sites or not sites}
+
+
 class ShardAddresses(NamedTuple):
     """The ways to one shard."""
 
@@ -46,17 +62,21 @@ class ShardAddresses(NamedTuple):
 
 
 def shard_addresses(
-    shards: Sequence[Shard], endpoints: Sequence[Address], reached: Mapping[Address, str]
+    shards: Sequence[Shard], endpoints: Sequence[Address], reached: Mapping[Address, str], site: str = ""
 ) -> dict[str, ShardAddresses]:
-    """Return the ways to each shard by name, given the client's endpoints and the cluster that each has led to."""
+    """Return the ways to each shard by name, given the client's endpoints and the cluster that each has led to.
+
+    `site` is one that an endpoint has led to.
+    """
     all_nodes = [node for shard in shards for node in shard.nodes]
+    sites = {site, *(node.site for node in all_nodes if _is_listed(endpoints, node.raft, node.binary))}
     location = Location.of(endpoints, (node.raft for node in all_nodes))
     listed = {address for node in all_nodes for address in location.addresses(node.raft, node.binary)}
     # A load balancer, a tunnel or a mapped port may be the only way to a shard.
     aliases = [address for address in endpoints if address not in listed]
     found = {}
     for shard in shards:
-        nodes = [location.addresses(node.raft, node.binary) for node in shard.nodes]
+        nodes = [location.addresses(node.raft, node.binary) for node in shard.within(sites).nodes]
         preferred = [addresses[0] for addresses in nodes]
         fallbacks = [address for addresses in nodes for address in addresses[1:]] + aliases
         if working := [address for address in aliases if reached.get(address) == shard.name]:

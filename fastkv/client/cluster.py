@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from fastkv.client.addresses import Address
-from fastkv.client.advertised import Location
+from fastkv.client.advertised import Location, usable_nodes
 from fastkv.client.backoff import Backoff
 from fastkv.client.concurrency_limit import ConcurrencyLimiter, Slot
 from fastkv.client.connection import Connection, Reply
@@ -100,6 +100,8 @@ class Cluster:
         self._names: set[str] = set()  # of the clusters that it has reached: the endpoints may span shards
         self.reached: dict[Address, str] = {}
         """The name of the cluster that each endpoint has last led to."""
+        self.last_node = ("", "")
+        """The cluster name and the ID of the last node that it has connected to."""
         self.on_shards: Callable[[list[Shard]], object] = lambda shards: None
         """Receives the shards that a node's status lists."""
         self.on_unreachable: Callable[[], object] = lambda: None
@@ -371,11 +373,12 @@ class Cluster:
         """Return all nodes that this client may contact."""
         if not self._settings.follow_leader:
             return [KnownNode("", [address]) for address in self.endpoints]
-        return list(_parse_status(await self.request(Opcode.STATUS, b"", writes=False)).nodes.values())
+        return list(_parse_status(await self.request(Opcode.STATUS, b"", writes=False), self.endpoints).nodes.values())
 
     async def shards(self, timeout_s: float | None) -> list[Shard]:
         """Return the shards that a node knows; none in an ordinary cluster."""
-        return _parse_status(await self.request(Opcode.STATUS, b"", writes=False, timeout_s=timeout_s)).shards
+        reply = await self.request(Opcode.STATUS, b"", writes=False, timeout_s=timeout_s)
+        return _parse_status(reply, self.endpoints).shards
 
     async def _connected(self, deadline: float) -> Connection:
         """Return the current connection, or a new one. All waiting requests share one connection attempt."""
@@ -470,6 +473,7 @@ class Cluster:
         self.unreachable = None
         hello = connection.hello
         self._names.add(hello.cluster)
+        self.last_node = hello.cluster, hello.node_id
         if connection.address in self.endpoints:
             self.reached[connection.address] = hello.cluster
         self._on_leader = hello.leader_id == hello.node_id
@@ -526,7 +530,7 @@ class Cluster:
     async def _move_to_leader(self, current: Connection) -> None:
         deadline = asyncio.get_running_loop().time() + self._settings.connect_timeout_s
         reply = await current.request(Opcode.STATUS, b"", deadline)
-        leader_id, nodes, shards = _parse_status(reply)
+        leader_id, nodes, shards = _parse_status(reply, self.endpoints)
         self.on_shards(shards)
         self._learned, self._learned_from = list(nodes.values()), current.hello.cluster
         if leader_id not in nodes or current is not self._current:
@@ -567,7 +571,7 @@ class _Status(NamedTuple):
     shards: list[Shard]
 
 
-def _parse_status(reply: Reply) -> _Status:
+def _parse_status(reply: Reply, endpoints: Sequence[Address]) -> _Status:
     if reply.status != Status.OK:
         raise error_for(reply.status, reply.body.decode(errors="replace"))
     try:
@@ -575,7 +579,7 @@ def _parse_status(reply: Reply) -> _Status:
         location = Location.of([reply.connection.address], (node["address"] for node in status["nodes"].values()))
         nodes = {
             name: KnownNode(name, location.addresses(node["address"], node.get("advertised_address", "")))
-            for name, node in status["nodes"].items()
+            for name, node in usable_nodes(status, endpoints).items()
         }
         shards = [Shard.from_json(each) for each in status.get("shards", ())]
         return _Status(status["leader"]["id"] if status["leader"] else "", nodes, shards)

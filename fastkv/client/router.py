@@ -98,7 +98,9 @@ class Router:
         if self._is_closed or (len(merged) < 2 and not self.shards):    # the endpoints may be the only way to it
             return
         self.shards = merged
-        for name, addresses in shard_addresses(merged, self.seed.cluster.endpoints, self.seed.cluster.reached).items():
+        seed = self.seed.cluster
+        sites = (node.site for each in merged for node in each.nodes if (each.name, node.node_id) == seed.last_node)
+        for name, addresses in shard_addresses(merged, seed.endpoints, seed.reached, next(sites, "")).items():
             if name not in self._routes:
                 self._routes[name] = self._open(addresses.preferred, replace(self._settings, cluster=name))
             self._routes[name].cluster.endpoints = addresses.preferred

@@ -77,6 +77,7 @@ class Opcode(_Code):
     PEER_REQUEST = 0x4C
     PEER_REPLY = 0x4D
     RECENT_READS = 0x4E
+    RELAY = 0x4F
 
 
 class Status(_Code):

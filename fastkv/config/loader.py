@@ -32,6 +32,7 @@ from fastkv.config.settings import (
 from fastkv.config.validation import Origins, fit_default_limits, fit_defaults_to_memory, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
+from fastkv.model.sites import DEFAULT_SITE, MAX_SITES
 from fastkv.support.lookalikes import describe, explain, is_invisible
 from fastkv.support.redaction import quote
 
@@ -270,6 +271,8 @@ def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
             taken[what] = node_id
     if not nodes:
         raise element.error('at least one node is required, such as `node-1: "localhost:9001"`')
+    if len({address.site or DEFAULT_SITE for address in nodes.values()}) > MAX_SITES:
+        raise element.error(f"too many sites: the limit is {MAX_SITES}")
     return nodes
 
 
@@ -281,13 +284,22 @@ def _node_address(element: Element, origins: Origins) -> NodeAddress:
     if not element.is_mapping:
         raft = _host_port(element)
         return NodeAddress(raft, _default_http_address(raft, element))
-    parts = {key: _host_port(child) for key, child in element.known_children(["raft", "http"])}
+    children = dict(element.known_children(["raft", "http", "site"]))
+    site = _site(children.pop("site")) if "site" in children else ""
+    parts = {key: _host_port(child) for key, child in children.items()}
     if "raft" not in parts:
         raise element.error('`raft: "host:port"` is missing')
     if "http" not in parts:
-        return NodeAddress(parts["raft"], _default_http_address(parts["raft"], element))
+        return NodeAddress(parts["raft"], _default_http_address(parts["raft"], element), site)
     origins.explicit_http.add(element.path)
-    return NodeAddress(parts["raft"], parts["http"])
+    return NodeAddress(parts["raft"], parts["http"], site)
+
+
+def _site(element: Element) -> str:
+    site = element.text()
+    if not NODE_ID.fullmatch(site):
+        raise element.error(f"{site!r} is not a valid site: must be {NODE_ID_ALLOWED}{explain(site, ascii_only=True)}")
+    return site
 
 
 def _default_http_address(raft: HostPort, element: Element) -> HostPort:
@@ -366,7 +378,7 @@ def _own_address(address: NodeAddress, overrides: Mapping[str, Override], explic
             http = http._replace(port=raft.port - HTTP_PORT_OFFSET)
     if "http_port" in overrides:
         http = http._replace(port=overrides["http_port"].checked(PORT))
-    return NodeAddress(raft, http)
+    return NodeAddress(raft, http, address.site)
 
 
 def _own_server(

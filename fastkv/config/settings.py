@@ -73,6 +73,8 @@ class NodeAddress:
 
     raft: HostPort
     http: HostPort
+    site: str = ""
+    """Empty if the configuration names none."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,7 +122,7 @@ class ChangeHistory:
             self.files.sync(done)
 
     def restart(self) -> None:
-        """Begin again after a snapshot has replaced the state."""
+        """Begin again after a snapshot has replaced the state, or a promotion has skipped revisions."""
         self._segment = None
         if self.files is not None:
             self.files.restart(self._table.revision)

@@ -27,6 +27,7 @@ from fastkv.kv.scanner import Scanner
 from fastkv.kv.store import HistoryStore, Store, StoreMeta
 from fastkv.model.capabilities import UNKNOWN, Capabilities
 from fastkv.model.raft_log_types import Segment
+from fastkv.model.sites import epoch_of, first_revision
 
 
 class StateMachine:
@@ -151,6 +152,8 @@ class StateMachine:
         last = segment.first_index + stop - 1
         if segment.config is not None:
             self._set_membership(segment.config)
+            if epoch_of(segment.term) > epoch_of(self.applied_term):
+                self._begin_epoch(epoch_of(segment.term))
         self.applied_index = table.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
@@ -176,6 +179,11 @@ class StateMachine:
                 self._results.clear()
         reached: int = fiber.result
         return reached
+
+    def _begin_epoch(self, epoch: int) -> None:
+        """Skip the revisions of the writes that a promotion has lost. Clients may have seen them."""
+        self.table.skip_revisions(first_revision(epoch, self.revision))
+        self.history.restart()
 
     def _meta(self) -> StoreMeta:
         index, term = self.applied_index, self.applied_term

@@ -18,6 +18,8 @@ from fastkv.version import PROTOCOL_VERSION
 
 EXTENDED_USERS_MIN_VERSION: Final = 11
 """Named, because a document of users reports the version that it needs."""
+SITES_MIN_VERSION: Final = int(codes.SITES_MIN_VERSION)
+"""Named, because a new cluster with sites starts with it."""
 
 
 class Capabilities:
@@ -108,6 +110,8 @@ class Capabilities:
         """A scan's page is fetched with a peer request instead of a client connection."""
         self.gap_reports: Final = version >= 11
         """A peer can tell a report of lost messages from a message."""
+        self.sites: Final = version >= SITES_MIN_VERSION
+        """A member can belong to a site, which can be promoted."""
         self.short_last_count_update: Final = version >= 11
         """The last update in a peer's pass over its subscriber counts is never full."""
 

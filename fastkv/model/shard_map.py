@@ -8,12 +8,13 @@ from __future__ import annotations
 import json
 import re
 from binascii import crc_hqx
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
+from fastkv.model.sites import DEFAULT_SITE
 from fastkv.support.invariant_violation import InvariantViolation
 
 SLOT_COUNT = 16384
@@ -94,10 +95,11 @@ class Endpoints(NamedTuple):
     redis: str
     binary: str = ""
     """The binary protocol address that it advertises to clients, if any."""
+    site: str = DEFAULT_SITE
 
     def to_json(self) -> dict[str, str]:
         """Return the addresses as JSON values."""
-        return {name: value for name, value in self._asdict().items() if value or name != "binary"}
+        return {name: value for name, value in self._asdict().items() if value != self._field_defaults.get(name)}
 
     @classmethod
     def from_json(cls, fields: object) -> Endpoints:
@@ -133,6 +135,11 @@ class Shard:
     def addresses(self) -> list[str]:
         """The peer addresses of the nodes."""
         return [node.raft for node in self.nodes]
+
+    def within(self, sites: Collection[str]) -> Shard:
+        """Return the shard with only its nodes in these sites, unless it has none there."""
+        nodes = tuple(node for node in self.nodes if node.site in sites)
+        return replace(self, nodes=nodes) if 0 < len(nodes) < len(self.nodes) else self
 
     def owns(self, slot: int) -> bool:
         """Return whether a slot is one of this shard's."""

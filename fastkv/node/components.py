@@ -10,6 +10,7 @@ from fastkv._core.redis.engine import Engine
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
 from fastkv.model.capabilities import capabilities_of
+from fastkv.model.sites import epoch_of
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.idle import IdleTracker
 from fastkv.node.clocks.ticks import Ticks
@@ -20,6 +21,7 @@ from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.cluster.members import Members
 from fastkv.node.cluster.one_way_links import OneWayLinks
+from fastkv.node.cluster.sites import Sites
 from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import Host, NodeParameters
 from fastkv.node.readiness import ReadinessTracker
@@ -31,6 +33,7 @@ from fastkv.node.replication.catch_up import CatchUpTracker
 from fastkv.node.replication.disk_budget import DiskBudget
 from fastkv.node.replication.persistence import Persistence
 from fastkv.node.replication.raft_io import RaftReceiver, RaftSender
+from fastkv.node.replication.relay import Relay
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
 from fastkv.node.requests.admission import AdmissionControl
@@ -61,6 +64,9 @@ class Components:
         self.log = log
         self.ticks = Ticks()
         self.host = host
+        self._epoch = 0
+        self._was_superseded = False
+        self._applied_epoch = epoch_of(machine.applied_term)
         self._create_front_end(parameters)
         self._create_cluster_view(parameters, raft, machine, host)
         self._create_request_paths(parameters, raft, machine, host)
@@ -68,6 +74,7 @@ class Components:
         self._create_redis_paths(parameters, raft, machine, host)
         self._create_supervisors(parameters, raft, machine, host)
         self._follow_version()
+        self.follow_epoch()
         if raft.restoring:
             self.hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
         self.admission.update(self.ticks.now)
@@ -106,6 +113,9 @@ class Components:
         )
         self.staleness = StalenessTracker(raft, self.ingress, self.time, host.clock, parameters.tick_ms)
         self.long_work = LongWork(raft, machine, self.ingress, self.gossip, self.time, host.clock)
+        self.sites = Sites(
+            parameters, raft, machine, gossip=self.gossip, staleness=self.staleness, time=self.time, ticks=self.ticks
+        )
 
     def _create_request_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         self.reads = ReadPath(parameters, raft, machine, self.ingress, host.clock, self.time)
@@ -123,12 +133,12 @@ class Components:
     def _create_replication(
         self, parameters: NodeParameters, raft: Raft, machine: StateMachine, store: Store, host: Host
     ) -> None:
-        self.sender = RaftSender(raft, host.transport, self.staleness)
+        self.relay = Relay(raft, host.transport, self.gossip)
+        self.sender = RaftSender(raft, host.transport, self.staleness, self.relay)
         self.persistence = Persistence(raft, self.log, self.sender)
         self.installer = SnapshotInstaller(
             raft, machine, store, self.log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
         )
-        self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness)
         self.applier = Applier(
             raft, machine, self.writes, self.time, self.installer,
             on_membership=self._membership_committed, on_auth_change=self.auth_changed,
@@ -138,6 +148,7 @@ class Components:
             store, host.transport.send, parameters, self.mark_corrupt, machine.checkpointer.flush
         )
         self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
+        self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness, self.fetch)
         self.catch_up = CatchUpTracker(parameters, raft)
 
     def _create_redis_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
@@ -186,6 +197,24 @@ class Components:
     def _membership_committed(self) -> None:
         self.members.committed(Membership.decode(self.machine.membership))
         self._follow_version()
+        if epoch_of(self.machine.applied_term) != self._applied_epoch:
+            self._applied_epoch = epoch_of(self.machine.applied_term)
+            self.watches.restart()
+
+    def follow_epoch(self) -> None:
+        """Stop serving while this node is superseded, and drop what it has received from an earlier epoch."""
+        epoch, is_superseded = epoch_of(self.raft.term), self.raft.is_superseded
+        if epoch != self._epoch:
+            self._epoch = self.snapshots.epoch = self.fetch.epoch = epoch
+            self.fetch.cancel()
+            self.hash_checker.clear()
+        if is_superseded != self._was_superseded:
+            self._was_superseded = is_superseded
+            self.admission.update(self.ticks.now)
+            self.gossip.broadcast_soon()
+            if is_superseded:
+                self.reads.refuse_all(Status.NO_LEADER)
+                self.watches.close()
 
     def _follow_version(self) -> None:
         version = self.versions.cluster
@@ -223,6 +252,7 @@ class Components:
     def _installed(self) -> None:
         """Reset the components after the log, the store and Raft have moved to a snapshot."""
         self.hash_checker.reset()
+        self.follow_epoch()
         self.time.applied(self.machine.applied_term)
         self.watches.restart()
         self._membership_committed()

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from fastkv._core.codes import Opcode
+from fastkv._core.codes import Opcode, Status
 from fastkv.node.node import Node
 from fastkv.wire.commands import decode_execute
-from fastkv.wire.peer import decode_append, decode_forward, decode_raft
+from fastkv.wire.peer import RELAY_TO, decode_append, decode_forward, decode_raft, decode_relay, encode_no_snapshot
 
 _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)
+_RELAY: Final = int(Opcode.RELAY)
 
 
 def handle_frame(
@@ -28,9 +29,19 @@ def handle_frame(
         node.handle_append(decode_append(node_id, node.raft.node_id, body), len(body), is_alone=is_alone)
     elif opcode == _RAFT:
         node.handle_message(decode_raft(node_id, node.raft.node_id, body), is_alone=is_alone)
+    elif opcode == _RELAY:
+        _handle_relay(node, node_id, code, body, is_alone)
     else:
         _handle_other_frame(node, node_id, opcode, code, request_id, body)
         node.ingress.request_wake()
+
+
+def _handle_relay(node: Node, node_id: str, code: int, body: bytes, is_alone: bool) -> None:
+    node_ids, entries = decode_relay(code, body)
+    if code == RELAY_TO:
+        node.parts.relay.pass_on(node_id, node_ids, entries)
+        node.parts.sender.flush()
+    handle_frame(node, node_id if code == RELAY_TO else node_ids[0], _APPEND, 0, 0, entries, is_alone)
 
 
 def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
@@ -50,7 +61,9 @@ def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, reques
     elif opcode == Opcode.RECENT_READS:
         parts.recent_reads.receive(body)
     elif opcode == Opcode.SNAPSHOT_ASK:
-        if not parts.hash_checker.alarm:
+        if parts.raft.is_superseded:
+            parts.host.transport.send(node_id, encode_no_snapshot(Status.KEY_NOT_FOUND))
+        elif not parts.hash_checker.alarm:
             parts.snapshots.handle_request(node_id, body)
     elif opcode == Opcode.SNAPSHOT_CHUNK:
         parts.fetch.handle_chunk(node_id, code, body)

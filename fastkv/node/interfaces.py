@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
+from fastkv.model.sites import Promotion
 from fastkv.storage.interfaces import Disk
 from fastkv.version import PROTOCOL_VERSION
 
@@ -140,6 +141,8 @@ class NodeParameters:
     http_address: str = ""
     configured: Mapping[str, str] = field(default_factory=dict)
     """The nodes' binary protocol addresses from this node's configuration."""
+    site: str = ""
+    """This node's site in its configuration, if that names one."""
     watches: int = 16_384
     """The maximum number of open watches."""
     prompt_watches: bool = False
@@ -173,6 +176,15 @@ class ClockReading(NamedTuple):
     wall_ms: int
     echoes: dict[str, int]
     """A lower bound on each peer's monotonic clock."""
+
+
+class SiteReport(NamedTuple):
+    """What a member of a cluster with sites adds to its status."""
+
+    age_ms: int | None
+    """The time since its state had all acknowledged writes; None if that is unknown."""
+    is_superseded: bool
+    promotions: tuple[Promotion, ...]
 
 
 @dataclass(slots=True)
@@ -217,3 +229,4 @@ class PeerStatus:
     """For each member that is catching up, how many milliseconds it may yet be silent; see `catch_up`."""
     snapshot_attempts: int = 0
     """The number of snapshots that the peer has begun to fetch since it last caught up."""
+    site: SiteReport | None = None

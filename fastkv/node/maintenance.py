@@ -31,6 +31,7 @@ class Maintenance:
         self._ran_at = parts.ticks.now
         self._tend_storage(passed)
         parts.time.tick(parts.ticks.now)
+        parts.sites.log_time()
         self._expire_requests(passed)
         self._tend_transfers(passed)
         self._peers.advance_bootstrap()

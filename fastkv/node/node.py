@@ -75,6 +75,7 @@ class Node:
         self.versions = parts.versions
         self.disk_budget = parts.disk_budget
         self.idle = parts.idle
+        self.sites = parts.sites
 
     @property
     def capabilities(self) -> Capabilities:

@@ -23,6 +23,7 @@ class Peers:
         parts = self._parts
         now = parts.ticks.now
         status = parts.gossip.handle_status(node_id, body, now)
+        parts.receiver.note_term(status.term)
         parts.one_way_links.handle_status(node_id, now)
         parts.catch_up.handle_status(status, now)
         if status.time is not None:
@@ -51,6 +52,7 @@ class Peers:
             limits=tuple(parts.machine.own_limits),
             catching_up=parts.catch_up.remaining_ms(now),
             snapshot_attempts=parts.fetch.attempts.count,
+            site=parts.sites.report(),
         )
         if parts.hash_checker.alarm != alarm:       # the state hashes differ
             parts.admission.update(now)

@@ -34,7 +34,7 @@ class Readiness(NamedTuple):
     is_caught_up: bool = True
     store_keeps_up: bool = True
     has_joined: bool = True
-    """Whether the node is a voter, or a learner that is meant to remain one."""
+    """Whether the node is a voter, or a learner that is meant to remain one, at least until its site is active."""
     problem: str = ""
 
 
@@ -75,7 +75,7 @@ class ReadinessTracker:
             self._long_work_ms = now_ms
         if not machine.checkpointer.over_limit or machine.checkpointer.stored_index != self._stored_index:
             self._stored_ms, self._stored_index = now_ms, machine.checkpointer.stored_index
-        if self._fetch.active or raft.restoring:
+        if self._fetch.active or raft.restoring or raft.is_superseded:
             self._current_ms, self._round_index = _NEVER, 0     # the round may have begun without a commit index
         elif self._has_leader:
             self._advance_round()
@@ -114,17 +114,18 @@ class ReadinessTracker:
         self.update()
         raft, is_caught_up = self._raft, self._is_recent(self._current_ms)
         member = raft.membership.get(raft.node_id)
+        awaits_vote = member is not None and member.promote and member.site == raft.membership.active_site
         return Readiness(
-            has_leader=self._now_ms - self._led_ms <= ELECTION_ROUNDS * self._short_ms,
+            has_leader=self._now_ms - self._led_ms <= ELECTION_ROUNDS * self._short_ms and not raft.is_superseded,
             is_caught_up=is_caught_up,
             store_keeps_up=self._is_recent(self._stored_ms) and not self._machine.checkpointer.is_stalled,
-            has_joined=member is not None and (raft.membership.votes(raft.node_id) or not member.promote),
+            has_joined=member is not None and (raft.membership.votes(raft.node_id) or not awaits_vote),
             problem="" if is_caught_up else self._describe_lag(),
         )
 
     def _describe_lag(self) -> str:
         raft = self._raft
-        if not self._has_leader or self._now_ms - self._round_ms <= self._short_ms:
+        if not self._has_leader or raft.is_superseded or self._now_ms - self._round_ms <= self._short_ms:
             return ""
         if raft.role == LEADER:
             applied = f"{raft.applied_index:,} of {raft.log.last_index:,}"

@@ -23,6 +23,8 @@ class ReadyHandler:
         parts = self._parts
         if ready.membership is not None:
             parts.members.changed()
+        if ready.membership is not None or ready.leadership is not None:
+            parts.follow_epoch()
         if parts.long_work.appended(ready.segments):        # a slow follower applies it in this same iteration
             self._peers.broadcast_status()
             parts.sender.flush()
@@ -39,8 +41,14 @@ class ReadyHandler:
             parts.writes.leadership_changed()
             parts.ingress.request_wake()
         if ready.snapshot_wanted and not parts.installer.busy:
-            others = [peer for peer in parts.raft.peers if peer != parts.raft.leader]
-            parts.fetch.start(ready.snapshot_wanted, parts.raft.leader, others)
+            self._fetch_snapshot(ready.snapshot_wanted)
+
+    def _fetch_snapshot(self, min_index: int) -> None:
+        """Start or update a fetch. It prefers this node's own site, and then the followers."""
+        raft, remote = self._parts.raft, self._parts.sites.remote_peers
+        sources = [*(peer for peer in raft.peers if peer != raft.leader), raft.leader]
+        sources.sort(key=remote.__contains__)
+        self._parts.fetch.start(min_index, sources[-1], sources[:-1])
 
     def _persist(self, ready: Ready) -> None:
         """Start the write to the log, and hold the messages that depend on it until it is durable."""

@@ -6,7 +6,7 @@ client's read or write.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -17,6 +17,7 @@ from fastkv.node.interfaces import PeerStatus
 from fastkv.node.readiness import Readiness
 from fastkv.node.requests.admission import EXHAUSTED, MIN_LOG_BYTES
 from fastkv.raft import LEADER, Membership, Raft
+from fastkv.wire.members import SiteStatus
 
 
 @dataclass(slots=True, kw_only=True)        # a frozen one would take three times as long to build
@@ -138,6 +139,16 @@ class NodeStatus:
 
     readiness: Readiness = field(default_factory=Readiness)
 
+    sites: Sequence[SiteStatus] = ()
+    """Empty if the cluster has no sites."""
+    is_superseded: bool = False
+    """Whether this node serves nothing, because it lacks the log of a promoted site."""
+
+    @property
+    def site(self) -> str:
+        """This node's site."""
+        return self.membership.site_of(self.node_id)
+
     @property
     def checks(self) -> dict[str, bool]:
         """The health checks, all of which a ready node passes."""
@@ -230,6 +241,8 @@ def build_status(parts: Components) -> NodeStatus:
         repeated_fetch_problem=fetch.attempts.problem,
         one_way_links=parts.one_way_links.problems(now),
         readiness=parts.readiness.check(),
+        sites=parts.sites.describe(),
+        is_superseded=raft.is_superseded,
     )
 
 

@@ -38,6 +38,7 @@ from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.raft_log_types import Segment
 from fastkv.model.shard_map import ShardStage
+from fastkv.model.sites import epoch_of
 from fastkv.node.clocks.cluster_time import LAG_MARGIN_MS
 from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
@@ -349,7 +350,7 @@ def _check_not_in_use(directory: Path, what: str) -> None:
 
 
 def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
-    """Return a membership in which all configured nodes are voters. Their disk IDs are learned when they connect.
+    """Return the configured nodes as a membership. Their disk IDs are learned when they connect.
 
     The old cluster's disk IDs are marked as removed, so its nodes are rejected even if the cluster keeps its name.
     Raises NewerVersion if the node does not support the protocol version that the state requires.
@@ -358,7 +359,8 @@ def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
     members = replace(initial_membership(cluster), removed=previous.without(previous.members).removed)
     # Older releases cannot read the records of these versions. Below them, all releases must restore alike.
     if capabilities_of(previous.version).lease_owners:
-        members = replace(members, version=previous.version, limits=previous.limits if plan.standby else ())
+        version = max(members.version, previous.version)
+        members = replace(members, version=version, limits=previous.limits if plan.standby else ())
     check_version_supported(members, cluster.protocol_version, str(plan.file))
     return members
 
@@ -390,7 +392,7 @@ def _replay_archive(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: P
     """Apply the archived entries after the backup, up to the target, and return the resulting meta record."""
     assert plan.archive is not None
     with stage("reading the archive"):
-        archive = _choose_archive(plan.archive, backup, Lineage.of(backup.cluster, meta.membership), plan.target)
+        archive = _choose_archive(plan.archive, backup, meta, plan.target)
     last, revision = _last_index(archive, backup, plan.target), plan.target.revision
     if last > backup.index and revision != backup.revision:
         meta = _replay(plan, store, archive.entries(backup.index + 1, last), last, stage)
@@ -404,7 +406,7 @@ def _replay(plan: RestorePlan, store: Path, segments: Iterator[Segment], last: i
         return replay.run(segments, last, plan.target.revision, progress)
 
 
-def _choose_archive(directory: Path, backup: Backup, lineage: Lineage, target: RestoreTarget) -> ArchivedLog:
+def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: RestoreTarget) -> ArchivedLog:
     """Return the run that continues the backup the furthest. Raises BadArchive if there is none."""
     runs = find_runs(directory)
     if not runs:
@@ -423,12 +425,16 @@ def _choose_archive(directory: Path, backup: Backup, lineage: Lineage, target: R
             problems.append(
                 f"{run} has entries {archive.first} to {archive.last}, but the backup ends at {backup.index}"
             )
-        elif not archive.is_log_of(lineage):
+        elif not archive.is_log_of(Lineage.of(backup.cluster, meta.membership)):
             problems.append(f"{run} is from another cluster that is also named {backup.cluster!r}")
+        elif epoch_of(archive.term_at(backup.index)) != epoch_of(meta.applied_term):
+            problems.append(f"{run} and the backup are from different sides of a site's promotion")
         else:
             found.append(archive)
     if not found:
         raise BadArchive("no archive continues from the end of the backup: " + "; ".join(problems))
+    newest = max(epoch_of(archive.term_at(archive.last)) for archive in found)
+    found = [archive for archive in found if epoch_of(archive.term_at(archive.last)) == newest]     # no lost writes
     if target.time is not None:
         # A run in which the time is ambiguous is not skipped: the other nodes may have been down or behind.
         return max(found, key=methodcaller("index_at", target.time))

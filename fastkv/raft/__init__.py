@@ -40,6 +40,7 @@ membership entry in the log is in effect, whether or not it is committed.
 | `leader_lease` | reads without a round | 6.4.1 |
 | `membership`, `conf_change` | the membership and its changes | 4 |
 | `leader_transfer` | leadership transfer | 3.10 |
+| `promotion` | the forced promotion of a site, which may lose committed entries | |
 | `snapshots` | followers that need compacted entries | 5 |
 | `log`, `unstable`, `quorum` | the in-memory log; writes in flight; majorities | 3.5; 10.2.1; 4.3 |
 
@@ -60,6 +61,7 @@ from fastkv.raft.membership import (
     RecordDisk,
     RecordLimits,
     Remove,
+    SwitchSite,
     UpdateAddress,
 )
 from fastkv.raft.messages import Message
@@ -108,6 +110,7 @@ __all__ = [
     "RecordDisk",
     "RecordLimits",
     "Remove",
+    "SwitchSite",
     "Transferring",
     "UpdateAddress",
 ]

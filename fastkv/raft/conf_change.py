@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.raft import leader, leader_transfer, quorum
-from fastkv.raft.membership import Change, ChangeRefused, Membership, Promote, plan
+from fastkv.raft.membership import Change, ChangeRefused, Membership, Promote, SwitchSite, plan
 from fastkv.raft.types import NotLeader
 
 if TYPE_CHECKING:
@@ -99,6 +99,10 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
     if isinstance(change, Promote) and not leader.caught_up(state, change.node_id):
         raise ChangeRefused(f"{change.node_id} is lagging: it has not caught up with the log yet")
     _check_quorum(raft, state, planned, raft.ticks - raft.parameters.election_ticks if since is None else since)
+    if isinstance(change, SwitchSite):
+        lagging = [voter for voter in planned.voters if not leader.caught_up(state, voter)]
+        if len(planned.voters) - len(lagging) < quorum.size(planned.voters):
+            raise ChangeRefused(f"site {change.site!r} is lagging: {', '.join(lagging)} have not caught up yet")
     return append_membership(raft, state, planned)
 
 
@@ -134,7 +138,7 @@ def maybe_finish_change(raft: Raft, state: LeaderState) -> None:
 def promote_learners(raft: Raft, state: LeaderState) -> None:
     """Promote the learners that are marked for promotion and have caught up. Called every election timeout."""
     for member in raft.membership.members:
-        if member.promote and leader.caught_up(state, member.node_id):
+        if member.promote and member.site == raft.membership.active_site and leader.caught_up(state, member.node_id):
             try:
                 propose(raft, Promote(member.node_id))
             except ChangeRefused:

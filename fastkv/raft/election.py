@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from fastkv.model.sites import TERMS_PER_EPOCH
 from fastkv.raft import leader, quorum
 from fastkv.raft.messages import (
     APPEND,
@@ -21,24 +22,27 @@ from fastkv.raft.messages import (
 from fastkv.raft.types import CANDIDATE, PRE_CANDIDATE
 
 if TYPE_CHECKING:
+    from fastkv.raft.membership import Membership
     from fastkv.raft.raft import Raft
 
 FROM_LEADER = (APPEND, HEARTBEAT, SNAPSHOT, TIMEOUT_NOW)
 
 
-def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
+def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False, promotion: Membership | None = None) -> None:
     """Request votes, or pre-votes (thesis 9.6), from the other voters.
 
     A pre-vote changes no node's term, so a member that rejoins after a partition with a stale log does not disrupt the
-    cluster. The target of a leadership transfer skips the pre-vote.
+    cluster. The target of a leadership transfer skips the pre-vote. With `promotion`, its voters decide.
     """
     raft.become_follower(raft.term, "")
     raft.transfer_reason = None
+    raft.promotion = promotion
+    term = _next_term(raft)
     if pre_vote:
-        raft.role, kind, term = PRE_CANDIDATE, PRE_VOTE, raft.term + 1
+        raft.role, kind = PRE_CANDIDATE, PRE_VOTE
     else:
         raft.role, kind = CANDIDATE, VOTE
-        raft.term = term = raft.term + 1
+        raft.term = term
         raft.vote = raft.node_id
     raft.votes = {raft.node_id: True}
     # The candidate's own vote must be durable before it requests others (thesis 3.8).
@@ -46,9 +50,17 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
     context = TRANSFERRED if transferred else 0
     index, log_term = raft.log.last_index, raft.log.last_term
     for peer in raft.peers:
-        if raft.membership.votes(peer):
+        if _electorate(raft).votes(peer):
             send(Message(kind, raft.node_id, peer, term, index=index, log_term=log_term, context=context))
     _count_votes(raft)
+
+
+def _next_term(raft: Raft) -> int:
+    return raft.term + 1 if raft.promotion is None else raft.promotion.promotions[-1].epoch * TERMS_PER_EPOCH
+
+
+def _electorate(raft: Raft) -> Membership:
+    return raft.membership if raft.promotion is None else raft.promotion
 
 
 def handle_newer_term(raft: Raft, message: Message) -> bool:
@@ -115,18 +127,19 @@ def handle_vote_reply(raft: Raft, message: Message) -> None:
     expected = {PRE_CANDIDATE: PRE_VOTE_REPLY, CANDIDATE: VOTE_REPLY}.get(raft.role)
     if message.kind != expected:
         return
-    if message.kind == PRE_VOTE_REPLY and not message.reject and message.term != raft.term + 1:
+    if message.kind == PRE_VOTE_REPLY and not message.reject and message.term != _next_term(raft):
         return                  # granted for an earlier campaign
     raft.votes.setdefault(message.frm, not message.reject)
     _count_votes(raft)
 
 
 def _count_votes(raft: Raft) -> None:
-    outcome = quorum.tally(raft.membership.voters, raft.votes, raft.membership.outgoing)
+    electorate = _electorate(raft)
+    outcome = quorum.tally(electorate.voters, raft.votes, electorate.outgoing)
     if outcome == quorum.LOST:
         raft.become_follower(raft.term, "")
     elif outcome == quorum.WON:
         if raft.role == PRE_CANDIDATE:
-            campaign(raft, pre_vote=False)
+            campaign(raft, pre_vote=False, promotion=raft.promotion)
         else:
             leader.become_leader(raft)

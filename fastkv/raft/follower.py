@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv.model.raft_log_types import Segment
+from fastkv.raft import promotion
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, READ_INDEX, Message
 from fastkv.raft.read_index import MAX_PENDING_READS
 from fastkv.raft.types import FOLLOWER, LEARNER
@@ -24,7 +25,7 @@ def follow(raft: Raft, message: Message) -> None:
     raft.leader_message_tick = raft.ticks
     raft.leader_commit = max(raft.leader_commit, message.commit)
     raft.low_water = max(raft.low_water, message.low_water)
-    if raft.restoring:
+    if raft.restoring and (raft.verified_index or not raft.is_superseded):
         raft.next_ready.snapshot_wanted = raft.restoring
 
 
@@ -32,6 +33,8 @@ def handle_append(raft: Raft, message: Message) -> None:
     """Handle AppendEntries: append new entries, replace conflicting ones, and acknowledge once they are durable."""
     follow(raft, message)
     log = raft.log
+    if raft.is_superseded and not promotion.may_append(raft, message):
+        return
     if message.index < log.base_index:
         # A late message about committed entries that are already compacted. They match (leader completeness).
         acknowledge(raft, message.frm, raft.commit_index)

@@ -33,7 +33,11 @@ def become_leader(raft: Raft) -> None:
         leader_lease_ns=raft.parameters.leader_lease_ns,
     )
     raft.role, raft.leader, raft.leader_state = LEADER, raft.node_id, state
-    _list_voting_peers(raft, state)
+    _classify_peers(raft, state)
+    if raft.promotion is not None:
+        conf_change.append_membership(raft, state, raft.promotion)
+        raft.promotion = None
+        return
     if raft.first_membership is not None:       # the voters stay the same, so it needs no earlier commit (4.1)
         conf_change.append_membership(raft, state, raft.first_membership)
         return
@@ -67,13 +71,24 @@ def tick(raft: Raft, state: LeaderState) -> None:
             raft.become_follower(raft.term, "")
             return
         state.catch_up_index, state.next_catch_up_index = state.next_catch_up_index, raft.log.last_index
+        state.past_indexes.append(raft.log.last_index)
         conf_change.promote_learners(raft, state)
     state.since_heartbeat += 1
     if state.since_heartbeat >= parameters.heartbeat_ticks:
         state.since_heartbeat = 0
         for peer, progress in state.progress.items():
             progress.check_due = peer not in state.deferred.entries     # its batch has only just been sent
-        send_heartbeats(raft, state)
+        send_heartbeats(raft, state, raft.peers)
+        _release_committed(raft, state)
+
+
+def _release_committed(raft: Raft, state: LeaderState) -> None:
+    """Send the committed entries to the learners in other sites."""
+    if state.released_index < raft.commit_index and len(state.prompt_peers) < len(raft.peers):
+        state.released_index = raft.commit_index
+        for peer in raft.peers:
+            if state.progress[peer].is_remote_learner:
+                send_entries(raft, state, peer)
 
 
 def _tick_deferred(raft: Raft, state: LeaderState) -> None:
@@ -122,7 +137,7 @@ def _resume_rounds(raft: Raft, state: LeaderState) -> None:
 
 
 def _quorum_active(raft: Raft, state: LeaderState) -> bool:
-    since = raft.ticks - raft.parameters.election_ticks
+    since = raft.ticks - raft.quorum_ticks
     active = {peer: True for peer in (raft.node_id, *raft.peers) if active_since(raft, state, peer, since)}
     active.update({peer: True for peer, progress in state.progress.items() if progress.last_busy_tick >= since})
     return quorum.tally(raft.membership.voters, active, raft.membership.outgoing) == quorum.WON
@@ -145,10 +160,12 @@ def caught_up(state: LeaderState, node_id: str) -> bool:
     """Return whether a member has every entry that the log had one to two election timeouts ago.
 
     This is the catch-up test of thesis 4.2.1, measured in time instead of rounds: sending the rest takes less than an
-    election timeout.
+    election timeout. A member in another site gets `REMOTE_TIMEOUTS`.
     """
     progress = state.progress.get(node_id)
-    return progress is not None and progress.state == REPLICATE and progress.match >= state.catch_up_index
+    if progress is None or progress.state != REPLICATE:
+        return False
+    return progress.match >= (state.past_indexes[0] if progress.is_remote else state.catch_up_index)
 
 
 def members_changed(raft: Raft, state: LeaderState) -> None:
@@ -157,7 +174,7 @@ def members_changed(raft: Raft, state: LeaderState) -> None:
     state.progress = {
         peer: state.progress.get(peer) or Progress(raft.log.last_index, raft.ticks) for peer in raft.peers
     }
-    _list_voting_peers(raft, state)
+    _classify_peers(raft, state)
     if state.transfer is not None and state.transfer.to not in raft.membership.voters:
         state.transfer = None
     if raft.membership.outgoing:
@@ -167,7 +184,7 @@ def members_changed(raft: Raft, state: LeaderState) -> None:
     maybe_commit(raft, state)
 
 
-def send_heartbeats(raft: Raft, state: LeaderState) -> None:
+def send_heartbeats(raft: Raft, state: LeaderState, peers: tuple[str, ...]) -> None:
     """Start a new heartbeat round. A reply acknowledges that round and all earlier ones."""
     raft.newest_round = newest_round = raft.newest_round + 1
     state.leader_lease.round_sent(newest_round, raft.now_ns)
@@ -177,7 +194,7 @@ def send_heartbeats(raft: Raft, state: LeaderState) -> None:
     else:
         state.reads.acked_rounds[raft.node_id] = newest_round
     _raise_low_water(raft, state)
-    for peer in raft.peers:
+    for peer in peers:
         if peer not in state.deferred.rounds:
             _send_heartbeat(raft, state, peer)
 
@@ -212,7 +229,7 @@ def _raise_low_water(raft: Raft, state: LeaderState) -> None:
 def replicate(raft: Raft, state: LeaderState) -> None:
     """Start any pending read round, and send each follower what its window allows. Called before each Ready."""
     if state.reads.round_due:
-        send_heartbeats(raft, state)
+        send_heartbeats(raft, state, state.prompt_peers)
     if state.replicate_due:
         state.replicate_due = False
         for peer in raft.peers:
@@ -229,20 +246,23 @@ def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool 
     budget = parameters.max_append_bytes
     if peer in state.deferred.entries or (progress.state == PROBE and progress.probing):
         return
+    last = state.released_index if progress.is_remote_learner else raft.log.last_index
     while progress.inflight_bytes < parameters.max_inflight_bytes:
         first = progress.next
         if first <= raft.log.base_index:
             if progress.state != NEEDS_SNAPSHOT:       # otherwise each heartbeat reply repeats the notice
                 _needs_snapshot(raft, progress, peer)
             return
-        segments = raft.log.slice(first, parameters.max_append_bytes, parameters.max_append_entries)
-        if not segments and not even_empty:
+        if first > last and not even_empty:
             return
+        count = min(parameters.max_append_entries, last - first + 1)
+        segments = raft.log.slice(first, parameters.max_append_bytes, count) if count > 0 else []
         _send_append(raft, peer, first - 1, segments)
         nbytes = sum(segment.nbytes for segment in segments)
         if segments or progress.state == PROBE:
             progress.sent(segments[-1].last_index if segments else first - 1, nbytes)
-        if progress.state == PROBE or progress.next > raft.log.last_index:
+            progress.last_sent_tick = raft.ticks
+        if progress.state == PROBE or progress.next > last:
             return
         budget -= nbytes
         if budget <= 0:
@@ -317,10 +337,16 @@ def handle_heartbeat_reply(raft: Raft, message: Message) -> None:
     progress.has_replied_behind = not caught_up(state, message.frm)
     if progress.next <= raft.log.base_index:
         _needs_snapshot(raft, progress, message.frm)
-    elif progress.state == PROBE or (progress.state == REPLICATE and progress.match < progress.next - 1):
+    elif progress.state == PROBE or (progress.state == REPLICATE and _may_have_lost_entries(raft, progress)):
         # A probe or pipelined entries are unacknowledged: they may be in flight, or they or the reply may be lost. An
         # empty APPEND finds out. It is acknowledged if all earlier entries arrived, and rejected otherwise.
         _send_append(raft, message.frm, progress.next - 1, [])
+
+
+def _may_have_lost_entries(raft: Raft, progress: Progress) -> bool:
+    if progress.is_remote_learner and raft.ticks - progress.last_sent_tick <= raft.parameters.heartbeat_ticks:
+        return False        # that batch finds out too, and a check could overtake it if it is relayed
+    return progress.match < progress.next - 1
 
 
 def handle_read_index(raft: Raft, message: Message) -> None:
@@ -341,6 +367,8 @@ def handle_read_index(raft: Raft, message: Message) -> None:
     confirmed = quorum.tally(raft.membership.voters, witnesses, raft.membership.outgoing) == quorum.WON
     if confirmed and state.knows_commit(raft.commit_index):
         _send_read_index(raft, message.frm, message.context, raft.commit_index)
+        if message.frm not in state.prompt_peers:
+            _release_committed(raft, state)
     else:
         request_read_index(raft, state, message.frm, message.context)
 
@@ -360,7 +388,7 @@ def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: in
         if state.reads.in_flight:
             confirm_reads(raft, state, confirmed)
             if raft.parameters.defers_followers and node_id != raft.node_id:
-                state.deferred.confirmed(confirmed, raft.peers, state.reads.acked_rounds)
+                state.deferred.confirmed(confirmed, state.prompt_peers, state.reads.acked_rounds)
 
 
 def confirm_reads(raft: Raft, state: LeaderState, round_number: int) -> None:
@@ -370,6 +398,8 @@ def confirm_reads(raft: Raft, state: LeaderState, round_number: int) -> None:
             raft.confirm_read(request.context, request.index)
         else:
             _send_read_index(raft, request.node_id, request.context, request.index)
+            if request.node_id not in state.prompt_peers:
+                _release_committed(raft, state)
 
 
 def _send_read_index(raft: Raft, to: str, context: int, index: int) -> None:
@@ -401,7 +431,11 @@ def quorum_match_index(raft: Raft, state: LeaderState, own_index: int) -> int:
     return quorum.reached(raft.membership.voters, matches, raft.membership.outgoing)
 
 
-def _list_voting_peers(raft: Raft, state: LeaderState) -> None:
+def _classify_peers(raft: Raft, state: LeaderState) -> None:
+    for peer, progress in state.progress.items():
+        progress.is_remote = raft.membership.is_remote(raft.node_id, peer)
+        progress.is_remote_learner = progress.is_remote and not raft.membership.votes(peer)
+    state.prompt_peers = tuple([peer for peer in raft.peers if not state.progress[peer].is_remote_learner])
     voters = raft.membership.voters
     is_usual = raft.node_id in voters and not raft.membership.outgoing
     state.voting_peers = [state.progress[voter] for voter in voters if voter != raft.node_id] if is_usual else None

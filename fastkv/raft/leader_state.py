@@ -14,6 +14,7 @@ from fastkv.raft.deferred_followers import DeferredFollowers
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.progress import Progress
 from fastkv.raft.read_index import ReadRounds
+from fastkv.raft.types import REMOTE_TIMEOUTS
 
 
 class Uncommitted:
@@ -58,8 +59,11 @@ class LeaderState:
         "first_index",
         "leader_lease",
         "next_catch_up_index",
+        "past_indexes",
         "progress",
+        "prompt_peers",
         "reads",
+        "released_index",
         "replicate_due",
         "since_heartbeat",
         "since_quorum_check",
@@ -76,6 +80,10 @@ class LeaderState:
         self.progress = {peer: Progress(first_index, ticks) for peer in peers}
         self.voting_peers: list[Progress] | None = None
         """The other voters, if this leader is one of a single set of voters. They decide nearly every commit."""
+        self.prompt_peers = tuple(self.progress)
+        """All peers but the learners in other sites."""
+        self.released_index = 0
+        """Those learners may be sent the entries up to this one."""
         self.uncommitted = Uncommitted()
         self.replicate_due = False
         """Whether the next Ready must check for entries to send to followers."""
@@ -85,6 +93,8 @@ class LeaderState:
         self.transfer: Transfer | None = None
         self.catch_up_index = self.next_catch_up_index = first_index
         """The last log index one to two election timeouts ago, and less than one ago; see `leader.caught_up`."""
+        self.past_indexes = deque([first_index], maxlen=REMOTE_TIMEOUTS + 1)
+        """The same for members in other sites: the last log index at each of the latest quorum checks."""
         self.since_heartbeat = self.since_quorum_check = 0
         """Ticks since the last periodic heartbeat, and since the last quorum check."""
 

@@ -79,7 +79,7 @@ def tick(raft: Raft, state: LeaderState) -> None:
     if transfer is None:
         return
     transfer.elapsed += 1
-    if transfer.elapsed >= raft.parameters.election_ticks:
+    if transfer.elapsed >= raft.quorum_ticks:
         state.transfer = None
         if not raft.membership.votes(raft.node_id):
             raft.become_follower(raft.term, "")     # this leader was removed, so it steps down anyway

@@ -4,6 +4,8 @@ Voters form quorums. Learners only receive the log, so a new member does not red
 (4.2.1). During a change of voters there are two sets, `voters` and `outgoing`, and every decision needs a majority of
 each (joint consensus, 4.3). Two disjoint majorities are thus impossible, whichever members know of the change.
 
+The voters are all in one site, except during a switch. Members of the other sites are learners.
+
 A `Membership` is immutable. `plan` validates a change and computes the next membership; `Raft` decides when it may be
 proposed. An entry takes effect as soon as it is in a member's log, committed or not (4.1), and is rolled back if it is
 truncated.
@@ -14,10 +16,14 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from typing import Any
+
+from fastkv.model.sites import DEFAULT_SITE, MAX_SITES, Promotion
 
 MAX_REMOVED_DISKS = 64
 """The number of removed members' disk IDs to keep, so that a returning member learns why it is rejected."""
 MAX_MEMBERS = 64
+MAX_PROMOTIONS = 16
 
 
 class ChangeRefused(Exception):
@@ -37,11 +43,12 @@ class Member:
     disk ID is not this member, whatever its node ID, because it lacks the entries that this member acknowledged.
     """
     promote: bool = False
-    """Whether this learner is promoted to a voter once it has caught up."""
+    """Whether this learner is promoted to a voter once it has caught up, and its site is active."""
     replaces: str = ""
     """The voter that is removed in the same change that promotes this learner."""
     limits: tuple[int, ...] = ()
     """Its own limits on a request, if they are above the cluster's. They stand in for its status while it is down."""
+    site: str = DEFAULT_SITE
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +66,19 @@ class Membership:
     """The protocol version that all members support, whose features may appear in the log. It never decreases."""
     limits: tuple[int, ...] = ()
     """The limits on a request that all members apply. Raft only replicates them."""
+    promotions: tuple[Promotion, ...] = ()
+    """The latest forced promotions of a site, most recent last."""
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Membership:
-        """Return an initial membership in which every member is a voter."""
-        ordered = tuple(sorted(members, key=lambda member: member.node_id))
-        return cls(ordered, tuple(member.node_id for member in ordered))
+        """Return an initial membership. The default site votes, or else the first by name, in any order of members."""
+        ordered = sorted(members, key=lambda member: member.node_id)
+        sites = {member.site for member in ordered}
+        active = DEFAULT_SITE if DEFAULT_SITE in sites else min(sites, default=DEFAULT_SITE)
+        return cls(
+            members=tuple(member if member.site == active else replace(member, promote=True) for member in ordered),
+            voters=tuple(member.node_id for member in ordered if member.site == active),
+        )
 
     def __bool__(self) -> bool:
         """Return whether there are any members. A node that has not joined yet has none."""
@@ -95,6 +109,41 @@ class Membership:
         """Return the IDs of all other members."""
         return tuple(member.node_id for member in self.members if member.node_id != node_id)
 
+    @property
+    def sites(self) -> list[str]:
+        """The names of the sites, sorted."""
+        return sorted({member.site for member in self.members})
+
+    @property
+    def has_sites(self) -> bool:
+        """Whether any member is in another site than the default one."""
+        return any(member.site != DEFAULT_SITE for member in self.members)
+
+    @property
+    def active_site(self) -> str:
+        """The site of the voters; during a switch, of the new ones."""
+        return self.site_of(self.voters[0]) if self.voters else DEFAULT_SITE
+
+    def site_of(self, node_id: str) -> str:
+        """Return a member's site, or the default site for any other node."""
+        member = self.get(node_id)
+        return DEFAULT_SITE if member is None else member.site
+
+    def members_in(self, site: str) -> tuple[str, ...]:
+        """Return the IDs of a site's members."""
+        return tuple(member.node_id for member in self.members if member.site == site)
+
+    def voters_in(self, site: str) -> tuple[str, ...]:
+        """Return the members that vote while a site is active: all but its permanent learners, if it has others."""
+        members = [member for member in self.members if member.site == site]
+        voters = [member for member in members if member.promote or self.votes(member.node_id)]
+        return tuple(member.node_id for member in voters or members)
+
+    def is_remote(self, node_id: str, peer: str) -> bool:
+        """Return whether two nodes are members in different sites."""
+        own, other = self.get(node_id), self.get(peer)
+        return own is not None and other is not None and own.site != other.site
+
     def encode(self) -> bytes:
         """Encode the body of an ENTRY_CONFIG. It is JSON for readability, because these entries are rare."""
         members = [
@@ -106,6 +155,7 @@ class Membership:
                 "promote": member.promote,
                 "replaces": member.replaces,
                 **({"limits": member.limits} if member.limits else {}),
+                **({"site": member.site} if member.site != DEFAULT_SITE else {}),
             }
             for member in self.members
         ]
@@ -119,6 +169,8 @@ class Membership:
             document["version"] = self.version
         if self.limits:
             document["limits"] = self.limits
+        if self.promotions:
+            document["promotions"] = self.promotions
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
 
     @classmethod
@@ -132,6 +184,7 @@ class Membership:
                 Member(
                     str(m["id"]), str(m["raft"]), str(m["http"]), int(m["disk"]), bool(m["promote"]),
                     str(m["replaces"]), tuple(int(limit) for limit in m.get("limits", ())),
+                    str(m.get("site", DEFAULT_SITE)),
                 )
                 for m in fields["members"]
             )
@@ -142,6 +195,7 @@ class Membership:
                 tuple(int(disk) for disk in fields["removed"]),
                 int(fields.get("version", 1)),
                 tuple(int(limit) for limit in fields.get("limits", ())),
+                decode_promotions(fields.get("promotions", ())),
             )
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"invalid membership: {error!r}") from error
@@ -158,9 +212,28 @@ class Membership:
         return replace(self, voters=tuple(sorted(voters)), outgoing=self.voters)
 
     def final(self) -> Membership:
-        """Return the configuration that ends a joint one (C_new). Voters that lost their vote are removed."""
-        removed = [m for m in self.members if m.node_id in self.outgoing and m.node_id not in self.voters]
-        return replace(self, outgoing=()).without(removed)
+        """Return the configuration that ends a joint one (C_new).
+
+        Voters that lost their vote are removed, unless their whole site did.
+        """
+        leaving = [m for m in self.members if m.node_id in self.outgoing and m.node_id not in self.voters]
+        if all(member.site != self.active_site for member in leaving) and leaving:
+            return self.with_active_site(self.active_site)
+        return replace(self, outgoing=()).without(leaving)
+
+    def with_active_site(self, site: str) -> Membership:
+        """Return a copy in which only this site votes. The other voters remain as learners."""
+        voters = self.voters if site == self.active_site else self.voters_in(site)
+        members = tuple(
+            replace(m, promote=m.node_id not in voters and (m.promote or self.votes(m.node_id)), replaces="")
+            for m in self.members
+        )
+        return replace(self, members=members, voters=voters, outgoing=())
+
+    def promoted(self, promotion: Promotion) -> Membership:
+        """Return the configuration that starts an epoch. It needs no majority of the current voters."""
+        promotions = (*self.promotions, promotion)[-MAX_PROMOTIONS:]
+        return replace(self.with_active_site(promotion.site), promotions=promotions)
 
     def without(self, removed: Iterable[Member]) -> Membership:
         """Return a copy without these members."""
@@ -170,6 +243,11 @@ class Membership:
         return replace(
             self, members=tuple(m for m in self.members if m.node_id not in ids), removed=disks[-MAX_REMOVED_DISKS:]
         )
+
+
+def decode_promotions(items: Iterable[Any]) -> tuple[Promotion, ...]:
+    """Convert promotions from JSON values. Raise TypeError or ValueError if they are invalid."""
+    return tuple(Promotion(str(site), int(epoch), int(revision)) for site, epoch, revision in items)
 
 
 # -- changes -----------------------------------------------------------------------------------------------------------
@@ -241,7 +319,16 @@ class RecordLimits:
     higher: Mapping[str, tuple[int, ...]]
 
 
-Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion | RecordLimits
+@dataclass(frozen=True, slots=True)
+class SwitchSite:
+    """Make the members of another site the voters, and the current voters learners."""
+
+    site: str
+
+
+Change = (
+    AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion | RecordLimits | SwitchSite
+)
 
 
 def plan(current: Membership, change: Change) -> Membership:
@@ -250,6 +337,8 @@ def plan(current: Membership, change: Change) -> Membership:
         raise ChangeRefused("another membership change is in progress")
     if isinstance(change, AddMember):
         return _plan_add(current, change.member)
+    if isinstance(change, SwitchSite):
+        return _plan_switch(current, change.site)
     if isinstance(change, RaiseVersion):
         if change.version <= current.version:
             raise ChangeRefused(f"the cluster already uses protocol version {current.version}")
@@ -282,8 +371,20 @@ def _plan_add(current: Membership, member: Member) -> Membership:
         raise ChangeRefused(f"too many members: the limit is {MAX_MEMBERS}")
     if member.replaces and member.replaces not in current.voters:
         raise ChangeRefused(f"cannot replace {member.replaces!r}: it is not a voter")
+    if member.replaces and member.site != current.active_site:
+        raise ChangeRefused(f"cannot replace {member.replaces!r} from site {member.site!r}: it is in another site")
+    if len({*current.sites, member.site}) > MAX_SITES:
+        raise ChangeRefused(f"too many sites: the limit is {MAX_SITES}")
     _check_addresses(current, member.node_id, member.raft, member.http)
     return current.with_member(member)
+
+
+def _plan_switch(current: Membership, site: str) -> Membership:
+    if site not in current.sites:
+        raise ChangeRefused(f"site {site!r} not found; the sites are {', '.join(current.sites)}")
+    if site == current.active_site:
+        raise ChangeRefused(f"site {site!r} is already active")
+    return current.joint(current.voters_in(site))
 
 
 def _check_addresses(current: Membership, node_id: str, raft: str, http: str) -> None:
@@ -303,6 +404,8 @@ def _plan_remove(current: Membership, member: Member) -> Membership:
 def _plan_promote(current: Membership, member: Member) -> Membership:
     if member.node_id in current.voters:
         raise ChangeRefused(f"{member.node_id} is already a voter")
+    if member.site != current.active_site:
+        raise ChangeRefused(f"{member.node_id} is in site {member.site!r}, which is not active; switch the site")
     voters = {*current.voters, member.node_id} - {member.replaces}
     promoted = replace(member, promote=False, replaces="")
     return current.with_member(promoted).joint(voters)

@@ -21,8 +21,8 @@ class Progress:
     """The replication state of one follower during one leader's term."""
 
     __slots__ = (
-        "_inflight", "check_due", "has_replied_behind", "inflight_bytes", "last_active_tick", "last_busy_tick", "match",
-        "next", "probing", "state",
+        "_inflight", "check_due", "has_replied_behind", "inflight_bytes", "is_remote", "is_remote_learner",
+        "last_active_tick", "last_busy_tick", "last_sent_tick", "match", "next", "probing", "state",
     )  # fmt: skip
 
     def __init__(self, next_index: int, now: int) -> None:
@@ -41,6 +41,12 @@ class Progress:
         """The tick of the follower's last message. It starts at the current tick to give the follower time to reply."""
         self.last_busy_tick = now
         """The tick of the follower's last BUSY that counted. Only check-quorum uses it."""
+        self.last_sent_tick = now
+        """The tick at which entries were last sent."""
+        self.is_remote = False
+        """Whether the follower is in another site than the leader."""
+        self.is_remote_learner = False
+        """Whether no request waits for it either. It then gets only committed entries, in one batch per heartbeat."""
         self.inflight_bytes = 0
         self._inflight: deque[tuple[int, int]] = deque()
 

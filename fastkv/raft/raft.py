@@ -13,13 +13,26 @@ from typing import TYPE_CHECKING, Final
 
 from fastkv._core.marks import mark
 from fastkv.model.raft_log_types import HardState, Segment
-from fastkv.raft import busy, conf_change, election, follower, handlers, leader, leader_transfer, snapshots
+from fastkv.model.sites import epoch_of
+from fastkv.raft import busy, conf_change, election, follower, handlers, leader, leader_transfer, promotion, snapshots
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.log import RaftLog
 from fastkv.raft.membership import Change, Membership
 from fastkv.raft.messages import BUSY, Message
 from fastkv.raft.ready import ReadState, Ready
-from fastkv.raft.types import FOLLOWER, LEADER, LEARNER, Leadership, NotLeader, Overloaded, RaftParameters, Transferring
+from fastkv.raft.types import (
+    CANDIDATE,
+    FOLLOWER,
+    LEADER,
+    LEARNER,
+    PRE_CANDIDATE,
+    REMOTE_TIMEOUTS,
+    Leadership,
+    NotLeader,
+    Overloaded,
+    RaftParameters,
+    Transferring,
+)
 from fastkv.raft.unstable import UnstableWrites
 from fastkv.support.invariants import InvariantViolation, require
 
@@ -39,7 +52,8 @@ class Raft:
     """One Raft member. Deterministic: the same inputs and the same `rng` produce the same outputs.
 
     Inputs: `tick`, `step`, `propose`, `read`, `persisted`, `applied`, `unreachable`, `campaign`, `change`, `transfer`,
-    `step_down`, `restored`. Output: `take_ready`. No method blocks, and all I/O is requested through a `Ready`.
+    `step_down`, `restored`, `promote_site`. Output: `take_ready`. No method blocks, and all I/O is requested through a
+    `Ready`.
 
     `membership` is the state machine's membership at index `applied`, and `configurations` lists the later ENTRY_CONFIG
     entries as (index, body). With `awaits_snapshot`, the state that precedes the log may be missing. The member then
@@ -74,6 +88,8 @@ class Raft:
         self.membership = self.history.newest
         """The membership in effect: the latest in the log, committed or not (thesis 4.1)."""
         self.peers = self.membership.peers_of(parameters.node_id)
+        self.quorum_ticks = self._find_quorum_ticks()
+        """The shortest election timeout. It is longer while a voter is in another site."""
         self.log = log
         self.rng = rng
         self.term = hard_state.term
@@ -88,6 +104,10 @@ class Raft:
         """Whether this member of a new cluster does not campaign yet, because it has not met the others."""
         self.first_membership: Membership | None = None
         """The first entry that this member would append as a new cluster's leader. It has the initial voters."""
+        self.promotion: Membership | None = None
+        """The first entry of the epoch for which this member is campaigning; see `promotion`."""
+        self.has_diverged = False
+        """Whether this superseded member has found that it cannot follow the leader without dropping entries."""
         self.is_contended = False
         """Whether this node waits for CPUs. It then saves work, at some cost in latency."""
         self.now_ns = 0
@@ -145,6 +165,8 @@ class Raft:
         elif self.ticks < self.abstains_until or self.awaits_members:
             # Save the random part of the timeout, or members that started together would campaign together.
             self.elapsed = min(self.elapsed, self.parameters.election_ticks - 1)
+        elif self.elapsed >= self.election_timeout and self.promotion is not None:
+            self.become_follower(self.term, NO_NODE)        # only an operator repeats it
         elif self.elapsed >= self.election_timeout:
             self.campaign()
             if self.leader and self.role != LEADER:
@@ -169,9 +191,36 @@ class Raft:
 
     def campaign(self, *, transferred: bool = False) -> None:
         """Start an election if eligible (thesis 3.4, 9.6). `transferred` marks a leadership transfer (3.10)."""
-        eligible = self.leader_state is None and self.may_lead and not self.restoring and not self.awaits_members
-        if eligible and (transferred or self.ticks >= self.abstains_until) and self.history.may_campaign(self.node_id):
+        eligible = self.can_campaign and self.history.may_campaign(self.node_id) and not self.is_superseded
+        if eligible and (transferred or self.ticks >= self.abstains_until):
             election.campaign(self, pre_vote=self.parameters.pre_vote and not transferred, transferred=transferred)
+
+    @property
+    def can_campaign(self) -> bool:
+        """Whether this member is fit to become the leader."""
+        return self.leader_state is None and self.may_lead and not self.restoring and not self.awaits_members
+
+    @property
+    def hears_leader(self) -> bool:
+        """Whether this member leads, or has heard from the leader within the election timeout of one site."""
+        return self.role == LEADER or (bool(self.leader) and self.since_leader < self.parameters.election_ticks)
+
+    def promote_site(self, revision: int) -> None:
+        """Campaign for a new epoch, in which this member's site votes. `revision` is that of the applied state.
+
+        Raises ChangeRefused.
+        """
+        promotion.campaign(self, revision)
+
+    @property
+    def is_superseded(self) -> bool:
+        """Whether this member knows of a later epoch than its log's, so that its committed entries may be lost."""
+        return epoch_of(self.term) > epoch_of(self.log.last_term)
+
+    def note_term(self, term: int) -> None:
+        """Adopt a term that a peer has reported outside of Raft's messages, if it is of a later epoch."""
+        if epoch_of(term) > epoch_of(self.term):
+            self.become_follower(term, NO_NODE)
 
     def step(self, message: Message) -> None:
         """Handle a message from another node. Late and duplicate messages are harmless.
@@ -211,7 +260,7 @@ class Raft:
         """Request a read index in any role (thesis 6.4). The result is in `Ready.reads` or `Ready.reads_failed`."""
         if self.leader_state is not None:
             leader.request_read_index(self, self.leader_state, self.node_id, context)
-        elif self.leader:
+        elif self.leader and not self.is_superseded:
             follower.request_read_index(self, context)
         else:
             self.fail_reads([context])
@@ -403,9 +452,11 @@ class Raft:
         require(self.membership is self.history.newest, "the latest membership in the log is in effect")
         require((self.role == LEADER) == (self.leader_state is not None), "exactly a leader has a leader's state")
         require((self.role == LEADER) == (self.leader == self.node_id), "exactly a leader names itself")
+        require(self.promotion is None or self.role in (PRE_CANDIDATE, CANDIDATE), "only a candidate has a promotion")
         if self.leader_state is not None:
             require(self.vote == self.node_id, "a leader has voted for itself")
             require(log.last_term == self.term, "a leader's log ends in its term")
+            require(self.leader_state.released_index <= self.commit_index, "other sites get only committed entries")
             for progress in self.leader_state.progress.values():
                 require(progress.match < progress.next <= log.last_index + 1, "match < next <= last index + 1")
         log.check_invariants(thorough=thorough)
@@ -426,6 +477,7 @@ class Raft:
             self.leader_state = None
             self.since_leader = self.parameters.election_ticks      # no other leader's lease depends on this node
         self.role = self._passive_role()
+        self.promotion = None
         self.leader = leader_id
         self.verified_index = self.match_index = 0
         self.elapsed = 0
@@ -438,7 +490,12 @@ class Raft:
 
     def reset_election_timeout(self) -> None:
         """Choose a new random election timeout, so that split votes do not repeat (thesis 3.4)."""
-        self.election_timeout = self.parameters.election_ticks + self.rng.randrange(self.parameters.election_ticks)
+        self.election_timeout = self.quorum_ticks + self.rng.randrange(self.quorum_ticks)
+
+    def _find_quorum_ticks(self) -> int:
+        membership = self.membership
+        is_far = any(membership.is_remote(self.node_id, voter) for voter in (*membership.voters, *membership.outgoing))
+        return self.parameters.election_ticks * (REMOTE_TIMEOUTS if is_far else 1)
 
     def send(self, message: Message) -> None:
         """Queue a message that does not depend on this node's disk."""
@@ -461,6 +518,9 @@ class Raft:
         self.membership = self.history.newest
         self.peers = self.membership.peers_of(self.node_id)
         self.awaits_members, self.first_membership = False, None
+        if (quorum_ticks := self._find_quorum_ticks()) != self.quorum_ticks:
+            self.quorum_ticks = quorum_ticks
+            self.reset_election_timeout()
         if self.leader_state is not None:
             leader.members_changed(self, self.leader_state)
         elif self.role in (FOLLOWER, LEARNER):

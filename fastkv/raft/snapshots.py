@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fastkv.raft import follower
+from fastkv.raft import follower, promotion
 from fastkv.raft.membership import Membership
 from fastkv.raft.messages import APPEND_REPLY, SNAPSHOT, Message
 from fastkv.support.invariants import require
@@ -31,6 +31,8 @@ def send_snapshot_required(raft: Raft, peer: str) -> None:
 def handle_snapshot(raft: Raft, message: Message) -> None:
     """Request a snapshot because the leader compacted needed entries. Acknowledge instead if the message is stale."""
     follower.follow(raft, message)
+    if raft.is_superseded and not promotion.may_restore(raft, message):
+        return
     if message.index > raft.commit_index:
         raft.next_ready.snapshot_wanted = message.index
     else:

@@ -11,6 +11,9 @@ CANDIDATE: Final = 2
 LEADER: Final = 3
 LEARNER: Final = 4
 
+REMOTE_TIMEOUTS: Final = 5
+"""Whatever depends on a round trip to another site waits for this many election timeouts instead of one."""
+
 ROLE_NAMES = ("follower", "pre-candidate", "candidate", "leader", "learner")
 
 

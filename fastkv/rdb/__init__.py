@@ -20,3 +20,5 @@ UNPORTABLE = (
     "streams have values ({count:,}) of a length whose encoding depends on the server, so the file is for {target}; "
     "for another server, use `fastkv export --format rdb --target SERVER-VERSION`"
 )
+LOST_KEYS_OPTION = b"fastkv-lost-keys"
+"""The option of REPLCONF that asks a superseded node for the keys that the promoted site lacks."""

@@ -355,4 +355,5 @@ class NodeBuilder:
             http_address=str(own.http),
             configured={node_id: str(address.raft) for node_id, address in self._config.cluster.nodes.items()},
             protocol_version=self._config.cluster.protocol_version,
+            site=own.site,
         )

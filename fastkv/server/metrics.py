@@ -9,6 +9,7 @@ scrape, so metrics cost an operation only an addition or two.
 
 from __future__ import annotations
 
+import math
 import platform
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -127,6 +128,7 @@ class NodeMetrics(Collector):
         yield from _expiry_and_history(stats.node)
         yield from _apis(stats, self._requests)
         yield from _shards(stats.shards)
+        yield from _sites(stats.node)
         labels = ("version", "python")
         build = GaugeMetricFamily(f"{PREFIX}_build_info", "fastkv and Python versions; always 1.", labels=labels)
         build.add_metric((__version__, platform.python_version()), 1)
@@ -170,6 +172,15 @@ def _consensus(stats: NodeStats) -> Iterator[Metric]:
     for peer in node.membership.peers_of(node.node_id):
         one_way.add_metric((peer,), peer in node.one_way_links)
     yield one_way
+
+
+def _sites(node: NodeStatus) -> Iterator[Metric]:
+    text = "The age of a site's most recent copy; 0 for the active site, and +Inf if it is unknown."
+    lags = GaugeMetricFamily(f"{PREFIX}_site_lag_seconds", text, labels=("site",))
+    for site in node.sites:
+        lags.add_metric((site["name"],), math.inf if site["lag_s"] is None else site["lag_s"])
+    yield lags
+    yield _gauge("site_superseded", "1 while this node lacks the log of a promoted site.", node.is_superseded)
 
 
 def _storage(stats: NodeStats) -> Iterator[Metric]:

@@ -103,6 +103,7 @@ class Overview:
             node_id = member.node_id
             described = self._own(node, now_ms) if node_id == node.node_id else _other(node, node_id, now_ms)
             address = {"address": member.raft, "http": member.http, "role": member_role(node.membership, node_id)}
+            address |= {"site": member.site} if node.sites else {}
             members.append({"id": node_id, **address, **described, "lag": lags.get(node_id)})
         return {
             "now_ms": now_ms,

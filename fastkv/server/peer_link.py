@@ -338,6 +338,8 @@ class PeerLinks:
         self._started_at = 0.0
         self._untried: set[str] = set()
         """The peers whose first attempt to link since `start` has not ended."""
+        self.remote_peers: set[str] = set()
+        """The peers in other sites. No publisher waits for them."""
         self._ping_timer: asyncio.TimerHandle | None = None
         # Used only to spread reconnection attempts. No Raft decision depends on it.
         self._jitter = random.Random()
@@ -408,7 +410,8 @@ class PeerLinks:
         """Return whether to wait before the next `offer`, for a burst to drain or for the first attempts to link."""
         if self._untried and time.monotonic() - self._started_at < BACKPRESSURE_S:
             return True
-        return sum(peer.link.is_draining() for peer in self._peers.values() if peer.link is not None) > 0
+        near = [peer.link for name, peer in self._peers.items() if name not in self.remote_peers]
+        return sum(link.is_draining() for link in near if link is not None) > 0
 
     def flush(self) -> None:
         """Send the queued frames, with one write per connection."""

@@ -14,6 +14,7 @@ import errno
 import logging
 import os
 import socket
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -32,8 +33,9 @@ from fastkv.config.logging_setup import flush_logs, lost_lines, set_node_context
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
 from fastkv.node import Addresses, Transport
+from fastkv.offline import rejoin
 from fastkv.offline.bootstrap_check import check_first_start
-from fastkv.raft import LEADER
+from fastkv.raft import CANDIDATE, LEADER
 from fastkv.server import fd_limit, malloc_tuning, reserved_memory, shard_metrics, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
@@ -75,6 +77,8 @@ EXIT_BROKEN = 70
 """The exit status after an invariant violation or a disk failure."""
 EXIT_TEMPFAIL = 75
 """The exit status if the listen address or its name does not exist yet. See EX_TEMPFAIL in sysexits(3)."""
+RESTART = -1
+"""Instead of an exit status: the process replaces itself with a new one."""
 
 
 def run(config: NodeConfig) -> int:
@@ -93,7 +97,10 @@ def run(config: NodeConfig) -> int:
             log.warning("%s", notice)
         connections = fd_limit.raise_limit(config)
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
-        return uvloop.run(_serve(config))
+        if (status := uvloop.run(_serve(config))) == RESTART:
+            flush_logs()
+            os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+        return status
     except FastKVError as error:
         log.critical("%s", error, extra={"code": error.code})
     except OSError as error:
@@ -107,6 +114,7 @@ async def _serve(config: NodeConfig) -> int:
     with DataDirectory.open(
         config.data_dir, cluster=config.cluster.name, node_id=config.node_id
     ) as directory:
+        rejoin.empty_if_marked(config, directory)
         runtime = Runtime(config, directory)
         for number in signals.stop_signals():
             asyncio.get_running_loop().add_signal_handler(number, runtime.stop)
@@ -114,7 +122,8 @@ async def _serve(config: NodeConfig) -> int:
             await runtime.start()
             await asyncio.to_thread(systemd.notify, systemd.READY, "STATUS=serving")
             status = await runtime.stopped
-            await asyncio.to_thread(systemd.notify, systemd.STOPPING, "STATUS=draining")
+            if status != RESTART:
+                await asyncio.to_thread(systemd.notify, systemd.STOPPING, "STATUS=draining")
             await runtime.drain()
             return status
         finally:
@@ -200,6 +209,7 @@ class Runtime:
         )
         self.node.pace_large_reads(self._client_memory.admit_reply)
         self.links.set_peers(self.node.peers.addresses)
+        self.links.remote_peers = self.node.sites.remote_peers
         self._disk.on_measured = partial(self._post, self.node.disk_measured)
         self._reclaimer = Reclaimer(
             self.node, self.machine, self.store, self.log, automatic=config.storage.auto_defrag, on_fatal=self._abort
@@ -216,6 +226,7 @@ class Runtime:
             config, self.node, sources, self.links, encryption, self._reclaimer.defragment,
             connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,
         )  # fmt: skip
+        self.service.sites.on_rejoin = partial(self._rejoin, directory)
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(
             self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s,
@@ -347,7 +358,7 @@ class Runtime:
         if not self._bootstrapping:
             return
         node = self.node.status()
-        peers = node.membership.peers_of(node.node_id)
+        peers = [voter for voter in node.membership.voters if voter != node.node_id]
         if sum(self.links.linked(peer) for peer in peers) >= (len(peers) + 1) // 2:
             self._bootstrapping = False
             if node.term == 0:
@@ -369,6 +380,7 @@ class Runtime:
 
     def _members_changed(self, addresses: Addresses) -> None:
         self.links.set_peers(addresses)
+        self.links.remote_peers = self.node.sites.remote_peers
         self.binary.drop_removed()
 
     def _removed(self, text: str) -> None:
@@ -376,6 +388,12 @@ class Runtime:
         if not self.stopped.done():
             log.warning("stopping: %s. To rejoin, empty %s and add the node again", text, self.config.data_dir)
             self.stop()
+
+    def _rejoin(self, directory: DataDirectory) -> None:
+        """Restart with an empty data directory. Raises OSError if that cannot be recorded."""
+        rejoin.mark(directory)
+        log.warning("restarting without the data in %s, to rejoin the promoted site", directory.path)
+        self._loop.call_soon(self.stop, RESTART)
 
     async def drain(self) -> None:
         """Prepare a graceful shutdown: transfer leadership and complete the accepted requests.
@@ -517,6 +535,8 @@ class Runtime:
         self.overview.record_leader(node.leader, node.term)
         if node.role == LEADER:
             self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)
+        if node.is_superseded and node.role != CANDIDATE:
+            log.warning("serving nothing until this node has the log of the site that was promoted")
         extra = {"reason": node.election_reason} if node.role == LEADER else None
         log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "unknown", extra=extra)
 

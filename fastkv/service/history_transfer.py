@@ -140,7 +140,7 @@ class HistoryTransfer:
 
     async def _serve(self, peer: str, request: ReadHistory) -> PeerReply:
         files = self._files
-        if files is None or self._node.alarm:
+        if files is None or self._node.alarm or self._node.sites.is_superseded:
             return PeerReply(Status.COMPACTED)
         if files.last < request.revision <= self._table.revision and not self._table.is_applying:
             self._history.flush()

@@ -42,6 +42,7 @@ from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.scans import ScanService
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.service import ShardService
+from fastkv.service.sites import LOCAL_ACTIONS, SiteService
 from fastkv.service.status_reports import StatusReports, StatusSources
 from fastkv.service.trial import Trial
 from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
@@ -81,6 +82,7 @@ class NodeService:
     ) -> None:
         self.config, self._node, self._links = config, node, links
         self.trial = Trial()
+        self.sites = SiteService(node)
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
         self.work = WorkQueue.of(config.limits)
         self.peers = PeerRequests(links, node.ingress.request_wake)
@@ -232,6 +234,9 @@ class NodeService:
             return
         if action not in UNAUDITED and (action, request.get("action")) != ("shard", "progress"):
             deliver = audited(caller, request, deliver)
+        if action in LOCAL_ACTIONS:
+            self.sites.execute(caller, request, deliver)
+            return
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status != Status.OK:

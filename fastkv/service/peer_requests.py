@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 import secrets
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Container, Coroutine
 from typing import Any, NamedTuple, Protocol
 
 from fastkv.model.capabilities import UNKNOWN, Capabilities
@@ -130,9 +130,9 @@ class PeerRequests:
             del self._replies[key]
         return reply.result() if reply.done() else None
 
-    async def ask_all(self, request: PeerRequest) -> dict[str, PeerReply | None]:
-        """Send a request to all reachable peers, and return the result of `ask` for each."""
-        peers = self.reachable
+    async def ask_all(self, request: PeerRequest, skipped: Container[str] = ()) -> dict[str, PeerReply | None]:
+        """Send a request to all other reachable peers, and return the result of `ask` for each."""
+        peers = [peer for peer in self.reachable if peer not in skipped]
         return dict(zip(peers, await asyncio.gather(*(self.ask(peer, request) for peer in peers)), strict=True))
 
     async def wait_for_room(self, peer: str, reply_bytes: int) -> None:

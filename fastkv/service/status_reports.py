@@ -63,8 +63,10 @@ class StatusReports:
         return (leader, member.raft) if member is not None else ("", "")
 
     def leader_for_clients(self) -> tuple[str, str]:
-        """Return the same as `leader`, but with the leader's advertised address if it has one."""
+        """Return the same as `leader`, but with the leader's advertised address, or none in another site."""
         leader, address = self.leader()
+        if leader in self._node.sites.remote_peers:
+            return leader, ""
         return leader, advertised_address(self._config, self._node.status(), leader, "binary") or address
 
     def cluster_status(self) -> ClusterStatus:
@@ -92,6 +94,8 @@ class StatusReports:
             }
             if advertised := advertised_address(self._config, node, node_id, "binary"):
                 described[node_id]["advertised_address"] = advertised
+            if node.sites:
+                described[node_id]["site"] = member.site
         return {
             "cluster_size": len(described),
             "is_leader": node.role == LEADER,
@@ -112,7 +116,15 @@ class StatusReports:
             "time_lag_ms": max(0, self._node.time.recorded_lag_ms - self._node.time.offset_ms),
             "time_offset_ms": self._node.time.offset_ms,
             **({"shards": shards} if (shards := self._shards.summarize()) else {}),
+            **self.describe_sites(),
         }
+
+    def describe_sites(self) -> dict[str, Any]:
+        """Return the fields about sites; none if neither the cluster nor this node's configuration names one."""
+        configured = self._config.cluster.nodes[self._config.node_id].site
+        if sites := self._node.sites.describe():
+            return {"sites": sites, "site": self._node.sites.describe_node()}
+        return {"configured_site": configured} if configured else {}
 
     def health(self) -> dict[str, Any]:
         """Return the body of GET /health."""
@@ -150,6 +162,7 @@ class StatusReports:
             Remedy.PEER: [*self._unreachable_peers(node), *node.one_way_links.values()],
             Remedy.READINESS: [node.readiness.problem],
             Remedy.SHARD: self._shards.problems(),
+            Remedy.SITE: self._node.sites.problems(),
             Remedy.DISK: [node.disk_problem],
             Remedy.SNAPSHOT: [node.fetch_problem],
             Remedy.REPEATED_SNAPSHOT: [node.repeated_fetch_problem],
@@ -208,6 +221,7 @@ class StatusReports:
             "space": describe_quotas(node),
             "problems": [{"text": text, "remedy": remedy.value} for text, remedy in problems],
             "shards": self._shards.summarize(),
+            "sites": list(node.sites),
             **self._sources.overview(),
         }
 

@@ -52,6 +52,14 @@ class _LogState(NamedTuple):
     setting: ClockSetting
 
 
+def end_runs(root: Path, disk: int, suffix: str) -> None:
+    """Rename the runs of a data directory whose log starts over, so that it continues none of them."""
+    for run in root.glob(f"{disk:016x}-*"):
+        if RUN_NAME.fullmatch(run.name):
+            run.rename(root / f"{run.name}.{suffix}")
+            sync_directory(root)
+
+
 class LogArchive:
     """Archives one node's log on a background thread. Call its methods from the thread that owns the log."""
 

@@ -6,6 +6,7 @@ identity.json   the owner of the data: see `identity`
 last_backup     when a backup of the cluster was last reported: see `service.backup_reports`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 shard_trial.json  the requests that a first split would break: see `server.trial_recorder`
+rejoin          a marker: the next start empties the directory; see `offline.rejoin`
 wal/            the write-ahead log
 store/          the state machine's store
 history/        past changes, if they are kept on disk
@@ -38,6 +39,7 @@ from fastkv.storage.lmdb.prepare import check_lmdb_version
 
 HISTORY_NAME = "history"
 LOCK_NAME = "LOCK"
+REJOIN_FILE = "rejoin"
 AWAITS_SNAPSHOT_FILE = "awaits_snapshot"
 """A marker in a store directory that replaces a corrupt one: the store does not match the log until a snapshot is
 installed.

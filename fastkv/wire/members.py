@@ -18,6 +18,8 @@ class MemberInfo(TypedDict):
     """The host:port of the binary protocol."""
     http: str
     role: Role
+    site: NotRequired[str]
+    """Only in a cluster with sites."""
 
 
 class MemberStatus(MemberInfo):
@@ -45,6 +47,7 @@ class NodeInfo(TypedDict):
     """The host:port of the binary protocol."""
     advertised_address: NotRequired[str]
     """The same for clients, if the node has one."""
+    site: NotRequired[str]
     is_leader: bool
     state: str
     """Leader, Follower, Candidate or Learner; or Unknown, with term 0, if no status was received from the node."""
@@ -64,3 +67,33 @@ class ClusterStatus(TypedDict):
     nodes: dict[str, NodeInfo]
     timestamp: int
     """Unix time in seconds."""
+
+
+class SiteStatus(TypedDict):
+    """A site, as one node sees it."""
+
+    name: str
+    state: Literal["active", "standby", "switching", "superseded"]
+    """A superseded site has members that serve nothing, because another site was promoted."""
+    members: list[str]
+    reachable: list[str]
+    lag_s: float | None
+    """The age of its most recent copy; None if that is unknown."""
+
+
+class SiteNode(TypedDict):
+    """What `fastkv site` needs to know about the responding node."""
+
+    name: str
+    """Its site."""
+    is_voter: bool
+    """Whether it votes while its site is active."""
+    last_term: int
+    last_index: int
+    current_at_ms: int | None
+    """The Unix time before which it has all acknowledged writes; None if that is unknown."""
+    obstacle: str
+    """Why it must not be promoted now."""
+    is_superseded: bool
+    lost_after_revision: int | None
+    """If it cannot follow the promoted site, the revision after which it has changes of its own."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.codes import Opcode
+from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append_entries import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
@@ -26,6 +26,10 @@ _encode_raft: Final = encode_raft
 _parse_raft: Final = parse_raft
 
 FORWARD_HEADER: Final = struct.Struct("<IIQ")
+RELAY_TO: Final = 0
+"""The code of a RELAY frame from the leader. It names the other receivers."""
+RELAY_FROM: Final = 1
+"""The code of one that was passed on. It names the leader."""
 
 
 def encode_message(message: Message) -> bytes:
@@ -56,6 +60,25 @@ def decode_raft(sender: str, receiver: str, body: bytes) -> Message:
     return Message(
         kind, sender, receiver, term, index, log_term, commit, reject, hint_index, hint_term, context, low_water
     )
+
+
+def append_body(frame: bytes) -> bytes:
+    """Return the body of an encoded APPEND."""
+    return frame[FRAME_HEADER_BYTES:]
+
+
+def encode_relay(code: int, node_ids: list[str], body: bytes) -> bytes:
+    """Encode the body of an APPEND as a RELAY frame."""
+    return encode_frame(Opcode.RELAY, 0, code, 0, b"%b\n%b" % (",".join(node_ids).encode(), body))
+
+
+def decode_relay(code: int, body: bytes) -> tuple[list[str], bytes]:
+    """Return the node IDs and the APPEND body in a RELAY body. Raises ValueError if it is invalid."""
+    names, _, rest = body.partition(b"\n")
+    node_ids = names.decode().split(",")
+    if not rest or not all(node_ids) or code not in (RELAY_TO, RELAY_FROM) or (code == RELAY_FROM and node_ids[1:]):
+        raise ValueError("invalid RELAY frame: expected node IDs, a line break and an APPEND body")
+    return node_ids, rest
 
 
 def encode_forward(forward_id: int, batch: EntryBatch, stamp: int = 0) -> bytes:

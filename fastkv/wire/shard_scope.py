@@ -58,6 +58,9 @@ ADMIN_SCOPES: dict[str, Scope] = {
     "remove": Scope.ONE,
     "update": Scope.ONE,
     "transfer": Scope.ONE,
+    "site_switch": Scope.ONE,
+    "site_promote": Scope.ONE,
+    "site_rejoin": Scope.ONE,
     "rules": Scope.ALL,
     "access": Scope.ONE,        # a shard's copy of the users may lag
     "quotas": Scope.ONE,

@@ -105,6 +105,12 @@ def test_network_partition_with_five_nodes(tmp_path: Path) -> None:
     check(chaos("network-partition", tmp_path, "--seed", "1", "--nodes", "5"), "network-partition")
 
 
+@pytest.mark.sample
+def test_two_sites(tmp_path: Path) -> None:
+    check(chaos("two-sites", tmp_path, "--seed", "1"), "two-sites")
+    assert (tmp_path / "lost.rdb").read_bytes().count(b"site-loss/") >= 40
+
+
 def test_load_test_with_failures_and_pop_recovery(tmp_path: Path) -> None:
     check(chaos("load-test-with-failures", tmp_path, "--seed", "1", "--pop-recovery"), "load-test-with-failures")
     assert any(op.kept for op in read_queue_history(tmp_path / QUEUE_HISTORY))

@@ -100,6 +100,9 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
     ],
     "FastkvNoLeader": [
+        Quiet("4m", leaders("0+0x9") | {
+            on("fastkv_server_has_leader", "n1"): "1+0x9", on("fastkv_site_lag_seconds", "n1", site="a"): "0+0x9",
+        }),
         Fires("5m", {**up("1+0x9", "1+0x9"), **leaders("0+0x9", "0+0x9")}, {"{}": "fastkv has no leader"}),
         Fires("5m", up("0+0x9", "0+0x9"), {"{}": "fastkv has no leader"}),
         Fires(
@@ -302,6 +305,20 @@ CASES: dict[str, list[Fires | Quiet]] = {
             {HEAD: "n1 uses 90% of its file descriptor limit"},
         ),
         Quiet("9m", {on("fastkv_process_open_fds", "n1"): "700+0x9", on("fastkv_process_max_fds", "n1"): "1000+0x9"}),
+    ],
+    "FastkvSiteLagging": [
+        Fires(
+            "4m", {on("fastkv_site_lag_seconds", "n1", site="b"): "0+60x9"},
+            {'{site="b"}': "Site b of fastkv lags by more than 30 seconds"},
+        ),
+        Quiet("4m", {on("fastkv_site_lag_seconds", f"n{n}", site="b"): f"0+{60 * n}x9" for n in range(2)}),
+    ],
+    "FastkvSiteSuperseded": [
+        Fires(
+            "4m", {on("fastkv_site_superseded", "n1"): "1+0x9"},
+            {HEAD: "n1 serves nothing, because another site was promoted"},
+        ),
+        Quiet("4m", {on("fastkv_site_superseded", "n1"): "0 0 0 0 1 0"}),
     ],
     "FastkvShardUnreachable": [
         Fires("4m", {on("fastkv_shards_unreachable", "n1"): "1+0x9"}, {HEAD: "n1 cannot reach another shard"}),

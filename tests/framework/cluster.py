@@ -97,7 +97,7 @@ class Cluster(fastkv.chaos.local.cluster.Cluster):
     def __init__(
         self, directory: Path, nodes: int = 3, *, settings: Settings | None = None, extra: str = "", etcd: bool = False,
         in_process: bool = False, proxied: bool = False, environment: Mapping[str, str] = {}, wrap: Sequence[str] = (),
-        ports: Sequence[int] | None = None,
+        ports: Sequence[int] | None = None, sites: Sequence[str] = (),
     ) -> None:  # fmt: skip
         if in_process:
             from tests.framework.in_process import InProcessNode  # it imports this module, and the whole server
@@ -109,7 +109,7 @@ class Cluster(fastkv.chaos.local.cluster.Cluster):
             defaults["raft"] = {"election_timeout_ms": TOLERANT_ELECTION_MS}
         settings = merge_settings(merge_settings(defaults, yaml.safe_load(extra) or {}), settings or {})
         directory.mkdir(parents=True, exist_ok=True)
-        super().__init__(directory, nodes, settings=settings, etcd=etcd)
+        super().__init__(directory, nodes, settings=settings, etcd=etcd, sites=sites)
         self.name = settings["cluster"]["name"]
         self.ports = [port for node in self for port in (node.raft_port, node.http_port)]
         if proxied:
@@ -131,13 +131,17 @@ class Cluster(fastkv.chaos.local.cluster.Cluster):
         self.settings = merge_settings(yaml.safe_load(self.config.read_text()), sections)
         self.config.write_text(yaml.safe_dump(self.settings, sort_keys=False))
 
-    def new_node(self, name: str, *, join: bool = True) -> Node:
+    def new_node(self, name: str, *, join: bool = True, site: str = "") -> Node:
         """Return a node that is no member and not started. Its file lists the members and itself."""
         node, first = self._make_node(name), next(iter(self))
+        node.site = site
         node.configure(cluster={"nodes": {**self.settings["cluster"]["nodes"], name: addresses_of(node)}, "join": join})
         node.tls, node.headers = first.tls, dict(first.headers)
         self.cleanup.callback(node.kill)
         return node
+
+    def site(self, name: str) -> list[Node]:
+        return [node for node in self if node.site == name]
 
     def followers(self) -> list[Node]:
         leader = self.leader()

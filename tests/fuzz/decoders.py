@@ -406,6 +406,9 @@ PEER_MESSAGES = {
         lambda data: peer.decode_raft("node-1", "node-2", data), [body_of(peer.encode_message(HEARTBEAT))]
     ),
     "forward": Decoder(peer.decode_forward, [body_of(peer.encode_forward(1, batch_of(commands())))]),
+    "relay": Decoder(
+        lambda data: peer.decode_relay(peer.RELAY_TO, data), [body_of(peer.encode_relay(0, ["a", "b"], b"entries"))]
+    ),
     "results": Decoder(count_results, [bytes(32), struct.pack("<HBBIQ", 0, 0, 0, 3, 9) + b"abc"]),
     "publish": Decoder(peer.decode_publish, [body_of(peer.encode_publish(b"news", b"hello"))]),
     "gap report": Decoder(

@@ -5,6 +5,7 @@ Each database is a dictionary, and a view is a copy of one. There are no memtabl
 
 from __future__ import annotations
 
+import json
 import struct
 from collections import defaultdict
 from collections.abc import Sequence
@@ -38,6 +39,7 @@ TTL_FLAG = 2**63
 ABSOLUTE_FLAG = 2**62
 DISTANT_MS = 2**45
 OF_LEASE, OF_TIME, OF_KEY_COUNT, OF_COMPACTION = 6, 7, 10, 11
+BLOCK = 10**12
 LEASE_ID_STRIDE = 2**42
 RESULT_LIMIT, OLD_RESULT_LIMIT = 20 << 20, 4 << 20
 RESULT_BYTES = 16
@@ -116,7 +118,7 @@ class State:
         self.private: dict[bytes, Record] = {}
         """Pages and garbage markers, by their internal keys."""
         self.revision = self.compact_revision = 0
-        self.applied_index = 0
+        self.applied_index = self.epoch = 0
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
         self.time_ms = 0
@@ -163,6 +165,8 @@ class State:
             self.expire(int.from_bytes(body[:8], "little"), most, grace_ms, outage_ms)
             if body[24:]:
                 self.offset_ms = int.from_bytes(body[24:], "little", signed=True)
+        if kind == Kind.ENTRY_CONFIG and b'"promotions"' in body:
+            self.enter_epoch(json.loads(body)["promotions"][-1][1])
         if kind == Kind.ENTRY_EFFECTS:
             return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
@@ -178,6 +182,11 @@ class State:
         self.result_limit = RESULT_LIMIT if body[2] & LARGE_RESULTS else OLD_RESULT_LIMIT
         self.is_strict = bool(body[2] & STRICT)
         return self.apply_once(command, user).encode()
+
+    def enter_epoch(self, epoch: int) -> None:
+        if epoch > self.epoch:
+            self.epoch = epoch
+            self.revision = self.compact_revision = max(self.revision // BLOCK + 2, 2 * epoch) * BLOCK
 
     def apply_once(self, command: Command, user: User | None) -> Result:
         """Apply a command unless it is a duplicate."""
@@ -421,7 +430,8 @@ class State:
         op, flag, lease_id, ttl_ms = struct.unpack("<BB6xQQ", request)
         is_pausable = flag == 1 and self.is_strict
         if op == LeaseOp.GRANT:
-            lease_id = next(one for one in range(self.applied_index, 2**63, LEASE_ID_STRIDE) if one not in self.leases)
+            first = self.revision // BLOCK * BLOCK + self.applied_index
+            lease_id = next(one for one in range(first, 2**63, LEASE_ID_STRIDE) if one not in self.leases)
         if op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
             if lease_id in self.leases:
                 return Result(Status.LEASE_EXISTS, 0, self.revision)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 PROMISED = {
     "server_ready": "gauge",
+    "site_lag_seconds": "gauge",
+    "site_superseded": "gauge",
     "shard_slots": "gauge",
     "shards_unreachable": "gauge",
     "shard_splitting": "gauge",

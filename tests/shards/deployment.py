@@ -44,7 +44,7 @@ class Deployment(ExitStack):
         self._authority = CertificateAuthority.create(directory / "certs", "tests", days=90) if secure else None
         self.ca = str(directory / "certs/ca.crt")
 
-    def add(self, name, nodes=1, ports=None, **sections):
+    def add(self, name, nodes=1, ports=None, sites=(), **sections):
         """Return a cluster that is not started. Without its `password_file`, it cannot connect to the others."""
         directory, is_secure = self.directory / name, self._authority is not None
         directory.mkdir()
@@ -56,7 +56,8 @@ class Deployment(ExitStack):
             cert, key = (str(issued.with_suffix(end).replace(directory / f"node{end}")) for end in (".crt", ".key"))
             settings["tls"] = {"ca": self.ca, "cert": cert, "key": key}
         settings = merge_settings(merge_settings(settings, self._settings), sections)
-        cluster = secure_cluster(directory, nodes, tls=False, auth=is_secure, settings=settings, ports=ports)
+        options = {"auth": is_secure, "settings": settings, "ports": ports, "sites": sites}
+        cluster = secure_cluster(directory, nodes, tls=False, **options)
         self.enter_context(cluster).password_file = password_file
         for node in cluster:
             node.environment["KV_REDIS_CLUSTER_PORT"] = str(*free_ports(1))
@@ -64,9 +65,9 @@ class Deployment(ExitStack):
         self.clusters.append(cluster)
         return cluster
 
-    def start(self, **sizes):
+    def start(self, sites=(), **sizes):
         """Start clusters with these names and numbers of nodes, and make them the shards."""
-        clusters = [self.add(name, nodes) for name, nodes in sizes.items()]
+        clusters = [self.add(name, nodes, sites=sites) for name, nodes in sizes.items()]
         for cluster in clusters:
             for node in cluster:
                 node.start()

@@ -56,14 +56,20 @@ def check_states(world: World, model: State) -> None:
 
 
 def check_sentinels(world: World) -> None:
-    """Check that all members come to name the same member as the master."""
+    """Check that the members of each site come to name the same one of them as the master."""
+    for site in world.oracle.membership.sites:
+        _check_sentinels_in(world, site)
+
+
+def _check_sentinels_in(world: World, site: str) -> None:
     for _ in range(50):
         named: list[Any] = []
-        for process in members(world):
+        own = [process for process in members(world) if process.machine.site == site]
+        for process in own:
             Connection(process, named.append).send(["SENTINEL GET-MASTER-ADDR-BY-NAME fastkv"])
         world.events.run(world.events.now + 100 * MS)
         world.settle()
-        if any(named == [each.machine.address.split(":")] * len(members(world)) for each in members(world)):
+        if any(named == [each.machine.address.split(":")] * len(own) for each in own):
             return
     raise Violation(f"the sentinels name the masters {named}")
 

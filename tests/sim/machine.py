@@ -29,6 +29,8 @@ class Machine:
         self.world = world
         self.node_id = node_id
         self.address = world.new_address(node_id)
+        sites = world.network.sites
+        self.site = sites.setdefault(node_id, world.plan.sites[len(sites) % len(world.plan.sites)])
         self.bootstrap = bootstrap
         self.retired = False
         """Whether it must not be started again."""
@@ -121,11 +123,15 @@ class Machine:
         """Replace the disk with an empty one. The machine must be down."""
         assert self.process is None
         self.lost = True
+        self.empty()
+        self.disk_number = self.world.events.rng.getrandbits(63) | 1
+        self.lag_record = MemoryLagRecord()
+
+    def empty(self) -> None:
+        """Remove the log and the store."""
         self.disk = MemoryDisk()
         self.disks.append(self.disk)
-        self.disk_number = self.world.events.rng.getrandbits(63) | 1
         self.stored = StoredState()
-        self.lag_record = MemoryLagRecord()
 
     def reject_bootstrap(self) -> None:
         """Record durably that the cluster has rejected this node as an initial member."""

@@ -14,7 +14,7 @@ from typing import Protocol
 from fastkv._core.codes import Opcode
 from tests.sim.events import MS, Events
 
-DUPLICABLE = frozenset({Opcode.RAFT, Opcode.APPEND, Opcode.EXECUTE, Opcode.EXECUTE_REPLY})
+DUPLICABLE = frozenset({Opcode.RAFT, Opcode.APPEND, Opcode.RELAY, Opcode.EXECUTE, Opcode.EXECUTE_REPLY})
 Link = tuple[str, str]
 
 
@@ -56,6 +56,10 @@ class Network:
     def __init__(self, events: Events, *, wire_us: int = 450, detours: float = 0.0) -> None:
         self.conditions = RELIABLE
         self.cut: set[Link] = set()
+        self.sites: dict[str, str] = {}
+        """The site of each node."""
+        self.site_delay_us = 0
+        self.has_link_between_sites = True
         self.delivered = 0
         self.lost = 0
         self._events = events
@@ -76,12 +80,16 @@ class Network:
 
     def is_connected(self, a: str, b: str) -> bool:
         """Return whether both directions between two nodes work, which a new connection needs."""
-        return (a, b) not in self.cut and (b, a) not in self.cut
+        return not self._drops(a, b) and not self._drops(b, a)
+
+    def _drops(self, sender: str, receiver: str) -> bool:
+        is_severed = not self.has_link_between_sites and self.sites[sender] != self.sites[receiver]
+        return is_severed or (sender, receiver) in self.cut
 
     def send(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:
         """Schedule the delivery of a frame, unless it is lost."""
         random, conditions = self._events.rng.random, self.conditions
-        if (sender, receiver) in self.cut or (conditions.loss and random() < conditions.loss):
+        if self._drops(sender, receiver) or (conditions.loss and random() < conditions.loss):
             self.lost += 1
             return
         self._arrives_later(sender, receiver, host, frame)
@@ -92,6 +100,7 @@ class Network:
         events, conditions = self._events, self.conditions
         random = events.rng.random
         delay = 50 + int(random() * self._wire_us)
+        distance = self.site_delay_us if self.site_delay_us and self.sites[sender] != self.sites[receiver] else 0
         if self._detours and random() < self._detours:
             delay *= 4
         elif conditions.slow and random() < conditions.slow:
@@ -102,10 +111,10 @@ class Network:
                 at = self._busy_until[link]
                 delay = at - events.now
             self._busy_until[link] = at
-        events.after(delay, self._arrive, sender, receiver, host, frame)
+        events.after(distance + delay, self._arrive, sender, receiver, host, frame)
 
     def _arrive(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:
-        if host.alive and (sender, receiver) not in self.cut:
+        if host.alive and not self._drops(sender, receiver):
             self.delivered += 1
             host.receive(sender, frame)
         else:

@@ -140,6 +140,7 @@ class Operator:
             node_id = self._rng.choice(gone) if gone and self._rng.random() < 0.5 else self.world.new_id()
             machine = self.world.add_machine(node_id)
         request = {"do": "add", "id": machine.node_id, "raft": machine.address, "http": machine.address}
+        request |= {"site": machine.site} if len(self.world.plan.sites) > 1 else {}
         self._ask({**request, "vote": self._rng.random() < 0.8, "replaces": replaces})
 
     def _promote(self) -> None:
@@ -192,6 +193,9 @@ class Operator:
             self.world.move_machine(machine)
             address = machine.address
             self._ask({"do": "update", "id": machine.node_id, "raft": address, "http": address})
+
+    def _switch_site(self) -> None:
+        self._ask({"do": "site_switch", "site": self._rng.choice(self.world.plan.sites)})
 
     # -- leaders and stops ---------------------------------------------------------------------------------------------
 

@@ -145,6 +145,8 @@ class Oracle:
     def _check_membership_change(self, index: int, members: Membership) -> None:
         """Check that the majorities of consecutive memberships overlap (thesis 4.3)."""
         before, self.membership = self.membership, members
+        if members.promotions != before.promotions:
+            return
         if before.outgoing:
             legal = members.voters == before.voters and not members.outgoing
         else:

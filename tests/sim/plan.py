@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from enum import Flag, auto
 from typing import Any
 
+from fastkv.model.sites import DEFAULT_SITE
 from tests.sim.events import MS
 
 
@@ -180,6 +181,9 @@ class Plan:
     """A factor for the time that a request may take, and that it may wait for a leader."""
     timeout_factors: tuple[int, ...] = ()
     """If there are any, each process multiplies its election timeout by one of them."""
+    sites: tuple[str, ...] = (DEFAULT_SITE,)
+    """The machines belong to these in turn."""
+    site_delay_us: int = 0
 
     def leader_lease_ns(self, election_ticks: int) -> int:
         """Return the shortest time, by another node's clock, in which a node can count an election timeout."""
@@ -197,7 +201,7 @@ class Plan:
     def prompt(self) -> bool:
         """Whether all messages arrive without extra delay."""
         cuts_links = "transfer from a leader that is cut off" in dict(self.changes)
-        return {name for name, _ in self.faults} <= PROMPT and not cuts_links
+        return {name for name, _ in self.faults} <= PROMPT and not cuts_links and len(self.sites) == 1
 
     @property
     def has_wrong_wall_clocks(self) -> bool:

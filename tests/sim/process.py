@@ -14,6 +14,7 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import decode_command
+from fastkv.model.sites import epoch_of
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
@@ -302,7 +303,8 @@ class Process:
             if index < self._committed:
                 raise Violation(f"{self.node_id}'s commit index goes back from {self._committed} to {index}")
             self._committed = index
-            oracle.on_commit(index, raft.term)
+            if not raft.is_superseded:
+                oracle.on_commit(index, raft.term)
             if raft.role == LEADER:
                 check_commit(self, index)
                 self._check_leases()
@@ -313,7 +315,8 @@ class Process:
         if not self._iteration_pending:
             self._sleep.check()
         self._note_wall_clock_init()
-        has_missed = raft.applied_index < self._missed_index and raft.term >= self._missed_term
+        is_later = self._missed_term <= raft.term and epoch_of(raft.term) == epoch_of(self._missed_term)
+        has_missed = raft.applied_index < self._missed_index and is_later
         if has_missed and self.node.parts.readiness.check().is_caught_up:
             raise Violation(f"{self.node_id} is ready without entry {self._missed_index}, which precedes its start")
         if self.node.alarm:
@@ -322,7 +325,8 @@ class Process:
     def _check_leases(self) -> None:
         """Check that no earlier leader would serve a lease read, which would miss what this one has committed."""
         for other in self.world.machines.values():
-            if 0 < other.term < self.raft.term and other.process.raft.has_leader_lease(other.now_ns()):
+            is_earlier = 0 < other.term < self.raft.term and epoch_of(other.term) == epoch_of(self.raft.term)
+            if is_earlier and other.process.raft.has_leader_lease(other.now_ns()):
                 raise Violation(f"{other.node_id} still has a lease, and {self.node_id} commits in a later term")
 
     def _note_proposals(self) -> None:

@@ -22,6 +22,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from fastkv.chaos.operations import Operation
+from fastkv.model.capabilities import SITES_MIN_VERSION
 from fastkv.raft import Member, Membership
 from tests.sim.applications import Application
 from tests.sim.clients import Client, Observations
@@ -77,6 +78,7 @@ class World:
         self.events = next((each.events for each in self.neighbours.values()), None) or Events(seed)
         self.neighbours[self.name] = self
         self.network = Network(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)
+        self.network.site_delay_us = self.plan.site_delay_us
         self.journal: list[str] = []
         self._noted: set[str] = set()
         self.trace: deque[tuple[int, str, str, bytes]] = deque(maxlen=TRACED)
@@ -92,8 +94,11 @@ class World:
             node_id = self.new_id()
             self.machines[node_id] = Machine(self, node_id, bootstrap=True)
         self.initial_members = Membership.of(
-            Member(node_id, machine.address, machine.address) for node_id, machine in self.machines.items()
+            Member(node_id, machine.address, machine.address, site=machine.site)
+            for node_id, machine in self.machines.items()
         )
+        if self.initial_members.has_sites:
+            self.initial_members = replace(self.initial_members, version=SITES_MIN_VERSION)
         self.oracle = Oracle(self.initial_members, lambda: self.events.now)
         self.faults = Faults(self, skip_faults)
         self.operator = Operator(self)

@@ -104,6 +104,11 @@ restore:
 shards:                       # see docs/scale-out.md
   group: ""                   # a name for all releases that are shards. It replaces NAME in NAME-admin
 
+site:                         # see docs/sites.md
+  advertise: false            # the nodes reach each other at advertisedHost, as those of another site must
+  name: ""                    # makes this release a further site of the cluster NAME, and implies `advertise`
+  join: ""                    # with `name`: HOST:9001,... of the nodes in another site
+
 hooks: true                   # Jobs that refuse an upgrade while a voter is down, remove members, and set the quotas
 repair: false                 # allows such an upgrade; only the pods that you delete get the new values
 nameOverride: ""              # the label app.kubernetes.io/name

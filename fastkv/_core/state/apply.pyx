@@ -17,7 +17,7 @@ from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t, uint8_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MANY_LEASES_MIN_VERSION, MAX_BYTES_PER_ENTRY, OLD_LEASES,
-    PRIVATE_DB, RECORD_HEADER_BYTES, RESULT_BYTES, Status,
+    PRIVATE_DB, RECORD_HEADER_BYTES, RESULT_BYTES, SITES_MIN_VERSION, Status,
 )
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.fiber cimport sort_in_steps
@@ -60,10 +60,12 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
 from fastkv._core.state.views.read_view import decode_items
+from fastkv.model.sites import REVISION_BLOCK
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
 cdef uint64_t LEASE_ID_STRIDE = <uint64_t>1 << 42
+cdef uint64_t LEASE_ID_BLOCK = REVISION_BLOCK
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
 cdef tuple LOGIN_GROUPS = (b"", *[bytes([group]) for group in range(256)])
 
@@ -162,6 +164,12 @@ cdef class Table(Keyspace):
         self.data_hash = state_hash - self.hash_now()
         self.points = HashPoints()
         self.find_first_timer()
+
+    def skip_revisions(self, uint64_t revision):
+        """Continue at a much later revision, and without the history, so that no reader can continue across the gap."""
+        self.revision = revision
+        self.history = History(revision)
+        self.compaction.raise_to(revision)
 
     cdef int load_usage(self) except -1:
         """Count the store's live bytes, and read its quotas."""
@@ -487,6 +495,8 @@ cdef class Table(Keyspace):
         cdef bint is_pausable = request[1] == 1 and command.flags & CommandFlag.STRICT      # older nodes ignore it
         cdef uint64_t lease_id = index if request[0] == LeaseOp.GRANT else load_u64(request + 8)
         result.revision = self.revision
+        if request[0] == LeaseOp.GRANT and self.limits.version >= SITES_MIN_VERSION:
+            lease_id += self.revision - self.revision % LEASE_ID_BLOCK      # a promotion reuses the lost log indexes
         if request[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
             while self.leases.find(lease_id) != NULL:
                 if request[0] == LeaseOp.GRANT_WITH_ID:

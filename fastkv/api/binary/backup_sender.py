@@ -79,10 +79,13 @@ class BackupServer:
         on_ready: Callable[[LmdbStream, socket.socket], None],
         fail: Deliver,
         encoder: Encoder | None = None,
+        *,
+        is_superseded: bool = False,
     ) -> None:
         """Start a backup for a protocol that frames the data itself. An `encoder` gives it another format.
 
-        `on_ready` receives a socket, from which it must read at most `bytes_per_s_each`, and which it must close.
+        `on_ready` receives a socket, from which it must read at most `bytes_per_s_each`, and which it must close. With
+        `is_superseded`, the caller wants the state that a promotion has replaced.
         """
 
         def prepared(status: int, text: bytes) -> None:
@@ -97,7 +100,7 @@ class BackupServer:
             stream.send(self._sending[stream], encoder)
             on_ready(stream, reader)
 
-        self._prepare(client, BackupRequest(0, 0), prepared)
+        self._prepare(client, BackupRequest(0, 0, stale=is_superseded), prepared, is_superseded=is_superseded)
 
     @property
     def bytes_per_s_each(self) -> int:
@@ -127,7 +130,9 @@ class BackupServer:
 
     # -- steps -------------------------------------------------------------------------------------------------------
 
-    def _prepare(self, client: object, request: BackupRequest, deliver: Deliver) -> None:
+    def _prepare(
+        self, client: object, request: BackupRequest, deliver: Deliver, *, is_superseded: bool = False
+    ) -> None:
         self.on_disconnect(client)
         if len(self._pending) + len(self._sending) >= self._max_concurrent:
             text = f"too many backups on this node: the limit is {self._max_concurrent} (backup.max_concurrent)"
@@ -161,7 +166,7 @@ class BackupServer:
                 deliver(Status.OK, _offer(stream.info))
 
         ingress = self._node.ingress
-        if ingress.refuse_reads:
+        if ingress.refuse_reads and not (is_superseded and ingress.refuse_reads == Status.NO_LEADER):
             fail(ingress.refuse_reads)
         elif request.stale:
             confirmed()

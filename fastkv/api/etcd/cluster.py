@@ -34,18 +34,24 @@ def _scheme(config: NodeConfig) -> str:
 
 
 def list_members(context: Context, members: Iterable[Mapping[str, Any]]) -> list[Any]:
-    """Convert members from fastkv's description to etcd's."""
+    """Convert members from fastkv's description to etcd's.
+
+    Clients skip the members that are learners or have no client URL. So those in other sites get no URL, and those
+    that would vote in this site do not count as learners: they serve all requests.
+    """
     config, node = context.service.config, context.service.status()
-    converted = []
+    converted, voters = [], node.membership.voters_in(node.site) if node.site != node.membership.active_site else ()
     for member in members:
         name = member["id"]
         url = client_url(context, node) if name == config.node_id else node.reports.get(name, {}).get("etcd_url")
+        if member.get("site", node.site) != node.site:
+            url = None
         converted.append(pb.Member(
             ID=numeric_id(config.cluster.name, name),
             name=name,
             peerURLs=[f"{_scheme(config)}://{member['raft']}"],
             clientURLs=[url] if url and isinstance(url, str) else [],
-            isLearner=member["role"] == "learner",
+            isLearner=member["role"] == "learner" and name not in voters,
         ))  # fmt: skip
     return converted
 

@@ -96,7 +96,8 @@ def _respond(requests: Requests, members: list[Any]) -> None:
 
 async def _add(requests: Requests, message: Any) -> None:
     name, address = parse_peer_url(list(message.peerURLs), await _membership(requests))
-    members = await _change(requests, {"do": "add", "id": name, "raft": address, "vote": not message.isLearner})
+    request = {"do": "add", "id": name, "raft": address, "vote": not message.isLearner}
+    members = await _change(requests, request | {"site": requests.context.service.status().site})
     added = next(member for member in members if member.name == name)
     response = pb.MemberAddResponse(header=requests.context.header(0), member=added, members=members)
     requests.call.respond(response.SerializeToString())

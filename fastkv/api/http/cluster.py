@@ -78,7 +78,8 @@ def root(context: Context, request: Request) -> None:
 def status(context: Context, request: Request) -> None:
     """Handle `GET /cluster/status`."""
     Params(request.query, ())
-    request.respond_json(200, context.service.reports.cluster_status())
+    reports = context.service.reports
+    request.respond_json(200, {**reports.cluster_status(), **reports.describe_sites()})
 
 
 def overview(context: Context, request: Request) -> None:

@@ -24,7 +24,7 @@ def members(context: Context, request: Request) -> None:
 
 def add(context: Context, request: Request) -> None:
     """Handle `POST /cluster/members`: add a member, initially as a learner."""
-    fields = parse_json_object(request.body, {"id", "raft", "http", "vote", "replaces"})
+    fields = parse_json_object(request.body, {"id", "raft", "http", "vote", "replaces", "site"})
     submit(context, request, {"do": "add", **fields})
 
 

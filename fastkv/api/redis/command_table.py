@@ -19,6 +19,7 @@ from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
+from fastkv.rdb import LOST_KEYS_OPTION
 
 
 class Command(NamedTuple):
@@ -108,7 +109,9 @@ class Command(NamedTuple):
         """Check the permission and call `on_session`. `arguments` starts with the name."""
         assert self.on_session is not None, "called only for a session command"
         if self.permission:
-            await session.confirm_permissions()
+            # Only a superseded node has lost keys, and it can confirm nothing.
+            if not (self.name == "sync" and session.info.sync_options.get(LOST_KEYS_OPTION)):
+                await session.confirm_permissions()
             session.require_permission(self.permission)
         return await self.on_session(session, self.after_name(arguments))
 

@@ -58,8 +58,12 @@ def write_rdb(
     wall_ms: int,
     target: Target | None,
     is_unportable: bool,
+    after_revision: int = 0,
 ) -> None:
-    """Write all keys. `time_ms` is the cluster's Unix time, and `wall_ms` the same moment for the file's reader."""
+    """Write all keys, or those that have changed after a revision.
+
+    `time_ms` is the cluster's Unix time, and `wall_ms` the same moment for the file's reader.
+    """
     offset_ms = stored_offset_ms(checkpoint.system_record(TIME_KEY))
     # Adding only whole seconds of the difference keeps deadlines exact while the two agree.
     skew_ms = int((wall_ms - time_ms) / 1000) * 1000
@@ -68,13 +72,16 @@ def write_rdb(
     writer.begin_file(has_field_ttls=has_field_ttls(checkpoint), is_unportable=is_unportable)
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
     for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):
-        writer.write_library(library.value)
+        if not 0 < library.mod_revision <= after_revision:
+            writer.write_library(library.value)
     shard = ShardState()
     shard.load([(RECORD_KEY, stored)] if (stored := checkpoint.system_record(RECORD_KEY)) else [])
     if shard.slots is not None and shard.slots.is_partial:
         writer.write_field(SHARD_FIELD, shard.slots.record.own.name.encode())
     for internal, record in checkpoint.records(b"", internal_key(PRIVATE_DB, b"")):
         if shard.slots is not None and not shard.slots.serves(split_key(internal)[1]):
+            continue
+        if 0 < record.mod_revision <= after_revision:
             continue
         deadline_ms = record.deadline_ms
         if record.lease and not deadline_ms:

@@ -380,9 +380,9 @@ class Session:
             self.state.route = MessageRoute.NO_MESSAGES
 
     async def order_script(self) -> None:
-        """Wait until the reachable nodes have delivered this client's earlier messages. Call it before a script."""
+        """Wait until this site's nodes have delivered this client's earlier messages. Call it before a script."""
         if self.state.route == MessageRoute.BY_LINKS:
-            await self.service.peers.ask_all(DeliverMessages())
+            await self.service.peers.ask_all(DeliverMessages(), skipped=self.service.sites.remote_peers)
         self.state.route = MessageRoute.BY_LOG
 
     # -- authentication ----------------------------------------------------------------------------------------------

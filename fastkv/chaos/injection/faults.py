@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeVar
 
 from fastkv.chaos.injection.network import DELAY, HALF_OPEN, LOSS
 from fastkv.chaos.injection.proxy import BLOCKED, CLIENT, Rule
-from fastkv.chaos.run_cluster import RunCluster
+from fastkv.chaos.run_cluster import SITE_DELAY_S, RunCluster
 
 FLAP_S = 0.25
 STATUS_S = 0.7
@@ -63,12 +63,11 @@ class FaultContext:
 
     async def apply_rules(self, rules: dict[tuple[str, str], Rule], hold_s: float) -> None:
         """Apply network rules for `hold_s` seconds, then remove them."""
-        network = self.cluster.network
         try:
-            await network.set_rules(rules)
+            await self.cluster.set_rules(rules)
             await self.hold(hold_s)
         finally:
-            await network.set_rules({})
+            await self.cluster.set_rules({})
 
 
 # -- process faults ----------------------------------------------------------------------------------------------------
@@ -272,6 +271,37 @@ async def flapping(context: FaultContext, step: FaultStep) -> str:
     return leader
 
 
+# -- sites -------------------------------------------------------------------------------------------------------------
+
+
+async def switch_site(context: FaultContext, step: FaultStep) -> str:
+    """Make the other site active. Half of the time, the link between the sites fails meanwhile."""
+    cluster = context.cluster
+    site = cluster.other_site(cluster.nodes[await context.leader()].site)
+    switch = asyncio.create_task(cluster.run_site_command(site, "switch", site))
+    try:
+        if step.first < 0.5:
+            await context.hold(0.3 + step.second)
+            await cut_sites(context, step)
+        await switch
+    finally:
+        switch.cancel()
+    return f"to {site}"
+
+
+async def cut_sites(context: FaultContext, step: FaultStep) -> str:
+    """Partition the sites from each other."""
+    await context.apply_rules(context.cluster.between_sites(BLOCKED), step.hold_s)
+    return "between the sites"
+
+
+async def lossy_sites(context: FaultContext, step: FaultStep) -> str:
+    """Drop 2 to 20 % of the traffic between the sites."""
+    rule = Rule(delay_s=SITE_DELAY_S, loss=0.02 + 0.18 * step.second)
+    await context.apply_rules(context.cluster.between_sites(rule), step.hold_s)
+    return f"between the sites, {rule.loss:.0%}"
+
+
 class Fault(NamedTuple):
     """A fault and its requirements."""
 
@@ -301,5 +331,8 @@ FAULTS = {
     "bridge": Fault(bridge, needs_traffic=True),
     "cut-clients": Fault(cut_clients, needs_traffic=True),
     "flapping": Fault(flapping, needs_traffic=True),
+    "switch-site": Fault(switch_site),
+    "cut-sites": Fault(cut_sites, needs_traffic=True),
+    "lossy-sites": Fault(lossy_sites, needs=LOSS),
 }
 """All faults, by the names used in results and charts."""

@@ -22,11 +22,16 @@ class ClusterError(FastKVError):
 
 
 class Cluster:
-    """`node-1` to `node-N`, with their configuration file, logs and data in `directory`. Kills them on exit."""
+    """`node-1` to `node-N`, with their configuration file, logs and data in `directory`. Kills them on exit.
+
+    With `sites`, each of those has an equal share of the nodes, in order.
+    """
 
     node_class = Node
 
-    def __init__(self, directory: Path, nodes: int, *, settings: Settings, etcd: bool = False) -> None:
+    def __init__(
+        self, directory: Path, nodes: int, *, settings: Settings, etcd: bool = False, sites: Sequence[str] = ()
+    ) -> None:
         self.directory = directory
         self.config = directory / "cluster.yaml"
         self.serves_etcd = etcd
@@ -34,6 +39,8 @@ class Cluster:
         defaults = {"bootstrap_id": "node-1", "data_dir": str(directory / "data")}
         self.settings = merge_settings({"cluster": defaults}, settings)
         self.nodes = {name: self._make_node(name) for name in (f"node-{n + 1}" for n in range(nodes))}
+        for number, node in enumerate(self if sites else ()):
+            node.site = sites[number * len(sites) // nodes]
         self.settings["cluster"]["nodes"] = {node.node_id: addresses_of(node) for node in self}
         self.config.write_text(yaml.safe_dump(self.settings, sort_keys=False))
 
@@ -58,6 +65,11 @@ class Cluster:
     def endpoints(self) -> str:
         """The binary protocol addresses of all nodes, comma-separated."""
         return ",".join(node.endpoint for node in self)
+
+    def endpoints_in(self, site: str) -> str:
+        """Return the advertised addresses of a site's nodes, comma-separated."""
+        listed = self.settings["cluster"]["nodes"]
+        return ",".join(listed[node.node_id]["raft"] for node in self if node.site == site)
 
     def start(self, *, within_s: float = PATIENCE_S, **options: Any) -> Node:
         """Start all nodes with the options of `Node.start`, and return the result of `wait_until_ready`."""
@@ -96,7 +108,7 @@ class Cluster:
 
 def addresses_of(node: Node) -> dict[str, str]:
     """Return a node's entry in `cluster.nodes`."""
-    return {"raft": node.endpoint, "http": f"{node.host}:{node.http_port}"}
+    return {"raft": node.endpoint, "http": f"{node.host}:{node.http_port}"} | ({"site": node.site} if node.site else {})
 
 
 def agreed_leader(statuses: dict[Node, dict[str, Any]]) -> Node | None:

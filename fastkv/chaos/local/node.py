@@ -42,6 +42,7 @@ class Node:
     def __init__(self, node_id: str, config: Path | None, http_port: int, raft_port: int, directory: Path) -> None:
         self.node_id = node_id
         self.config = config
+        self.site = ""
         self.host, self.http_port, self.raft_port, self.etcd_port = HOST, http_port, raft_port, 0
         self.log_path = directory / f"{node_id}.log"
         self.data_path = directory / "data" / node_id

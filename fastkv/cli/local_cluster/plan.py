@@ -8,9 +8,11 @@ import shlex
 import shutil
 import socket
 import sys
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, is_dataclass
 from pathlib import Path
+from string import ascii_lowercase
 from typing import Any
 
 import yaml
@@ -75,8 +77,8 @@ class ClusterPlan:
         return list({node.cluster.name: node.cluster for node in self.nodes.values()}.values())
 
     def has_majorities(self, running: Collection[str]) -> bool:
-        """Return whether these nodes include a majority of each cluster."""
-        return all(2 * len(each.nodes.keys() & running) > len(each.nodes) for each in self.clusters)
+        """Return whether these nodes include a majority of each cluster, or of one of its sites."""
+        return all(_has_majority(each, running) for each in self.clusters)
 
     def find_leader(self, running: Collection[str]) -> str | None:
         """Return the first cluster's leader, once these nodes know their leaders."""
@@ -99,6 +101,12 @@ class ClusterPlan:
         return shlex.join(self.command(node_id))
 
 
+def _has_majority(cluster: ClusterSettings, running: Collection[str]) -> bool:
+    members = Counter(address.site for address in cluster.nodes.values())
+    present = Counter(address.site for name, address in cluster.nodes.items() if name in running)
+    return any(2 * present[site] > count for site, count in members.items())
+
+
 def node_environment(environ: Mapping[str, str]) -> dict[str, str]:
     """Return `environ` without the variables that are specific to one node."""
     return {key: value for key, value in environ.items() if key not in NOT_INHERITED}
@@ -118,6 +126,7 @@ def make_plan(
     secure: bool = False,
     serve_options: tuple[str, ...] = (),
     shards: int = 0,
+    sites: int = 0,
 ) -> ClusterPlan:
     """Build the plan. If there is no configuration file or options override it, write one to the data directory.
 
@@ -132,9 +141,12 @@ def make_plan(
     directory = (data_dir_override(data_dir, environ) or Path(content["cluster"]["data_dir"])).absolute()
     known = content["cluster"].get("nodes", {})
     changed = base_http_port is not None or base_raft_port is not None or (nodes is not None and nodes != len(known))
-    if changed := changed or shards > 0:
-        count = (nodes or len(known)) * (shards or 1)
-        content["cluster"]["nodes"] = _addresses(count, base_raft_port or RAFT_PORT, base_http_port)
+    if changed := changed or shards > 0 or sites > 0:
+        per_site = nodes or len(known)
+        addresses = _addresses(per_site * (sites or 1) * (shards or 1), base_raft_port or RAFT_PORT, base_http_port)
+        for number, address in enumerate(addresses.values() if sites else ()):
+            address["site"] = ascii_lowercase[number // per_site % sites]
+        content["cluster"]["nodes"] = addresses
         content["cluster"]["bootstrap_id"] = "node-1"
     if postgres is not None:
         content["storage"] = {**content.get("storage", {}), **postgres_settings(postgres, directory)}
@@ -262,7 +274,8 @@ def check_members(plan: ClusterPlan) -> None:
     if old != names:
         raise CannotStartError(
             f"{plan.data_dir} has the data of a cluster of {', '.join(old)}, not of {', '.join(names)}: start with "
-            f"--nodes {len(old)} or the same --shards, choose another --data-dir, or remove that data with --clean"
+            f"--nodes {len(old)} or the same --shards and --sites, choose another --data-dir, or remove that data "
+            "with --clean"
         )
     plan.data_dir.mkdir(parents=True, exist_ok=True)
     path.write_text("\n".join(names) + "\n")

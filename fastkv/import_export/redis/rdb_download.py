@@ -9,7 +9,7 @@ from typing import BinaryIO, NamedTuple
 
 from fastkv.errors import FastKVError, PermissionDenied, Unauthenticated, Unavailable, Unsupported
 from fastkv.import_export.redis.resp_client import Connection, Interrupted, RespClient
-from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb import FIELD_TTLS, LOST_KEYS_OPTION, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.cursor import Cursor
 from fastkv.rdb.target import VALKEY
 from fastkv.wire.resp import ReplyError
@@ -31,11 +31,18 @@ class Summary(NamedTuple):
     warnings: list[str]
 
 
-def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object], *, target: str | None) -> Summary:
-    """Write the file to `out`, and report the bytes so far. Another node is tried only if nothing was written."""
+def download_rdb(
+    client: RespClient, out: BinaryIO, report: Callable[[int], object], *, target: str | None, lost_keys: bool = False
+) -> Summary:
+    """Write the file to `out`, and report the bytes so far. Another node is tried only if nothing was written.
+
+    With `lost_keys`, it has only the keys that a superseded node has changed, and the promoted site lacks.
+    """
 
     def download(connection: Connection) -> bytes:
         nbytes, tail = 0, b""
+        if lost_keys:
+            connection.call("REPLCONF", LOST_KEYS_OPTION, 1)
         if target == str(VALKEY):
             connection.call("REPLCONF", "capa", "fastkv-valkey")
         elif target is not None:

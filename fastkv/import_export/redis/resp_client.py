@@ -13,7 +13,7 @@ from typing import Any, Self, TypeVar
 
 from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
-from fastkv.client.advertised import Location, ShardAddresses, shard_addresses
+from fastkv.client.advertised import Location, ShardAddresses, shard_addresses, usable_nodes
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.client.tls import ClientTls
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
@@ -125,7 +125,8 @@ def _require_cluster(connection: Connection, name: str) -> None:
 class RespClient:
     """Threads with one connection each. Connects on demand.
 
-    With `cluster`, requests without a slot go only to the cluster with that name.
+    With `cluster`, requests without a slot go only to the cluster with that name. Without `finds_members`, all go to
+    the endpoints.
     """
 
     def __init__(
@@ -136,6 +137,7 @@ class RespClient:
         cluster: str = "",
         tls: ClientTls | None = None,
         credentials: bytes = b"",
+        finds_members: bool = True,
     ) -> None:
         self._cluster = cluster
         self.threads = ThreadPoolExecutor(THREADS)
@@ -150,7 +152,7 @@ class RespClient:
         self._connections: dict[tuple[int, str], Connection] = {}
         """By thread and shard."""
         self._shards: list[Shard] = []
-        self._knows_members = False
+        self._knows_members = not finds_members
         self._closed = threading.Event()
 
     def __enter__(self) -> Self:
@@ -243,14 +245,15 @@ class RespClient:
 
     def _learn(self, status: dict[str, Any]) -> None:
         endpoints = parse_endpoints(self._endpoints)
-        nodes = status["nodes"].values()
+        nodes = usable_nodes(status, endpoints).values()
         location = Location.of(endpoints, (node["address"] for node in nodes))
         members = [location.addresses(node["address"], node.get("advertised_address", "")) for node in nodes]
         shards = list(map(Shard.from_json, status.get("shards", ())))
         reached = dict.fromkeys(endpoints, status.get("cluster", ""))
+        site = status.get("site", {}).get("name", "")
         preferred = list(dict.fromkeys(endpoints + [addresses[0] for addresses in members]))
         own = ShardAddresses(preferred, [address for addresses in members for address in addresses[1:]])
-        self._addresses |= shard_addresses(shards, endpoints, reached) | {"": own}
+        self._addresses |= shard_addresses(shards, endpoints, reached, site) | {"": own}
         self._shards = shards
         if not shards:
             self._cluster = status.get("cluster", self._cluster)

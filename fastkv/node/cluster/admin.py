@@ -5,8 +5,9 @@ Requests and replies are JSON objects, because they are rare and should be reada
 | request | completes |
 |---|---|
 | `{"do": "members"}` | immediately |
-| `{"do": "add", "id", "raft", "http", "vote", "replaces"}` | when the learner is committed; promotion follows later |
+| `{"do": "add", "id", "raft", "http", "vote", "replaces", "site"}` | when the learner is committed |
 | `{"do": "promote", "id"}`, `{"do": "remove", "id"}` | when the final configuration is committed |
+| `{"do": "site_switch", "site"}` | the same |
 | `{"do": "update", "id", "raft", "http"}` | when committed |
 | `{"do": "transfer", "to"}` | when that node, or without `to` any other, is the leader |
 | `{"do": "rules", …}` | when the change of users or roles is applied; see `auth_changes` |
@@ -29,6 +30,8 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.marks import mark
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.capabilities import capabilities_of
+from fastkv.model.sites import DEFAULT_SITE
 from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE, AuthChanges
 from fastkv.node.cluster.eligibility import TransferReason
 from fastkv.node.cluster.members import describe_member
@@ -43,6 +46,7 @@ from fastkv.raft import (
     Promote,
     Raft,
     Remove,
+    SwitchSite,
     UpdateAddress,
 )
 from fastkv.raft.membership import Change, plan
@@ -174,7 +178,9 @@ class Admin:
         died.
         """
         raft = self._raft
-        plan(raft.membership, change)       # reject an invalid change immediately
+        planned = plan(raft.membership, change)       # reject an invalid change immediately
+        if planned.has_sites and not capabilities_of(planned.version).sites:
+            raise ChangeRefused(f"sites need release 0.6 on all nodes; the cluster uses protocol {planned.version}")
         others = any(voter != raft.node_id for voter in raft.membership.voters)
         delay = 2 * raft.parameters.heartbeat_ticks if others else 0
         self._scheduled.append(_ScheduledChange(change, raft.ticks, raft.ticks + delay, deliver))
@@ -306,6 +312,9 @@ class Admin:
 def parse_change(request: Request) -> Change:
     """Parse a request into a membership change. Raise ValueError if it is invalid."""
     action, node_id = request.get("do"), _text(request, "id")
+    site = _text(request, "site")
+    if action == "site_switch":
+        return SwitchSite(site)
     if not node_id:
         raise ValueError('"id" is required')
     if action == "add":
@@ -317,7 +326,10 @@ def parse_change(request: Request) -> Change:
         vote = request.get("vote", True)
         if not isinstance(vote, bool):
             raise ValueError('"vote" must be true or false')
-        return AddMember(Member(node_id, raft, http, promote=vote, replaces=_text(request, "replaces")))
+        if site and not NODE_ID.fullmatch(site):
+            raise ValueError(f'"site" must be {NODE_ID_ALLOWED}')
+        replaces = _text(request, "replaces")
+        return AddMember(Member(node_id, raft, http, promote=vote, replaces=replaces, site=site or DEFAULT_SITE))
     if action == "promote":
         return Promote(node_id)
     if action == "remove":

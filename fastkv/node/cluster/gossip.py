@@ -16,9 +16,11 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.leader.growth import DiskState
+from fastkv.model.sites import epoch_of
 from fastkv.node.cluster.hash_check import HashChecker
-from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
+from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, SiteReport, Transport
 from fastkv.raft import Raft
+from fastkv.raft.membership import decode_promotions
 from fastkv.version import __version__
 
 MAX_HASH_POINTS = 64
@@ -70,17 +72,18 @@ class Gossip:
         limits: tuple[int, ...] = (),
         catching_up: Mapping[str, int] | None = None,
         snapshot_attempts: int = 0,
+        site: SiteReport | None = None,
     ) -> None:
         """Send this node's status to all peers, and compare the state hashes."""
         raft = self._raft
         self._sent_role_and_term = (raft.role, raft.term)
         self._due = now + self._parameters.status_ticks
-        points = self._points()
+        points = [] if raft.is_superseded else self._points()
         self._hash_checker.record(self._parameters.node_id, points)
         self._hash_checker.check(now)
         if not raft.peers:
             return
-        fields = {
+        fields: dict[str, Any] = {
             "role": raft.role,
             "term": raft.term,
             "commit": raft.commit_index,
@@ -105,6 +108,8 @@ class Gossip:
             "report": self._report(),
             "reached": self._transport.reached,
         }
+        if site is not None:
+            fields["site"] = [site.age_ms, site.is_superseded, [list(each) for each in site.promotions]]
         frame = encode_frame(Opcode.PEER_STATUS, 0, 0, 0, orjson.dumps(fields))
         for peer in raft.peers:
             self._transport.send(peer, frame)
@@ -141,6 +146,7 @@ class Gossip:
                 _parse_limits(fields.get("limits")),
                 {str(peer): int(ms) for peer, ms in fields.get("catching_up", {}).items()},
                 int(fields.get("snapshot_attempts", 0)),
+                _parse_site(fields.get("site")),
             )
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:
@@ -150,7 +156,8 @@ class Gossip:
         for field, on_change in self.report_watchers.items():
             if previous is None or previous.report.get(field) != status.report.get(field):
                 on_change()
-        self._hash_checker.record(node_id, points)
+        if epoch_of(status.term) == epoch_of(self._raft.term):      # epochs reuse each other's log indexes
+            self._hash_checker.record(node_id, points)
         return status
 
     def confirms_disk(self, node_id: str, disk: int, excluding: Collection[str], *, beyond: int) -> bool:
@@ -186,6 +193,13 @@ class Gossip:
 def _parse_time(fields: Any) -> tuple[int, int] | None:
     """Parse the time of a status. Return None if an older release sent it."""
     return None if fields is None else (int(fields[0]), int(fields[1]))
+
+
+def _parse_site(fields: Any) -> SiteReport | None:
+    """Parse what a member of a cluster with sites adds. A later release may append more."""
+    if fields is None:
+        return None
+    return SiteReport(None if fields[0] is None else int(fields[0]), fields[1] is True, decode_promotions(fields[2]))
 
 
 def _parse_limits(fields: Any) -> tuple[int, ...]:

@@ -66,6 +66,10 @@ class HashChecker:
         """Raise the alarm for another reason. The state is untrusted until a snapshot replaces it."""
         self.alarm = self.alarm or reason
 
+    def clear(self) -> None:
+        """Discard all hashes, because a new epoch has other entries at their indexes."""
+        self._hashes.clear()
+
     def reset(self) -> None:
         """Clear the alarm and this node's hashes, because a snapshot has replaced its state."""
         for hashes in self._hashes.values():

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from fastkv._core.codes import Status
 from fastkv.config.settings import ClusterSettings
+from fastkv.model.capabilities import SITES_MIN_VERSION
+from fastkv.model.sites import DEFAULT_SITE
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.peer_identities import PeerIdentities
 from fastkv.node.cluster.versions import check_version_supported
@@ -86,7 +89,10 @@ class Members:
         be mistaken, and this node may be a member whose vote is needed. A node from another cluster, or from another
         restore of this one, is not a peer.
         """
-        if status == Status.REMOVED:
+        membership, own_id = self._raft.membership, self._parameters.node_id
+        # A site that was cut off during a promotion has a membership of its own.
+        is_outvoted = membership.promotions and membership.votes(own_id) and membership.is_remote(own_id, node_id)
+        if status == Status.REMOVED and not is_outvoted:
             self._on_removed(f"rejected by {node_id}: {text}")
         lost = status in (Status.REMOVED, Status.WRONG_DISK)
         if lost or status in (Status.WRONG_ADDRESS, Status.WRONG_CLUSTER, Status.UNSUPPORTED_VERSION):
@@ -208,10 +214,12 @@ class Members:
 
 
 def initial_membership(cluster: ClusterSettings) -> Membership:
-    """Return the configured nodes as a membership of voters. Their disk IDs are recorded when they connect."""
-    return Membership.of(
-        Member(node_id, str(address.raft), str(address.http)) for node_id, address in cluster.nodes.items()
+    """Return the configured nodes as a membership. Their disk IDs are recorded when they connect."""
+    membership = Membership.of(
+        Member(node_id, str(address.raft), str(address.http), site=address.site or DEFAULT_SITE)
+        for node_id, address in cluster.nodes.items()
     )
+    return replace(membership, version=SITES_MIN_VERSION) if membership.has_sites else membership
 
 
 def member_role(membership: Membership, node_id: str) -> Role:
@@ -222,6 +230,9 @@ def member_role(membership: Membership, node_id: str) -> Role:
 
 
 def describe_member(member: Member, membership: Membership) -> MemberInfo:
-    """Return a member's ID, addresses and role."""
+    """Return a member's ID, addresses and role, and its site if the cluster has sites."""
     role = member_role(membership, member.node_id)
-    return {"id": member.node_id, "raft": member.raft, "http": member.http, "role": role}
+    described: MemberInfo = {"id": member.node_id, "raft": member.raft, "http": member.http, "role": role}
+    if membership.has_sites:
+        described["site"] = member.site
+    return described

@@ -6,7 +6,8 @@ decreases. A version's features, such as a new entry kind or field, are used onl
 every member is known to support them.
 
 An unreachable member may run any release, so the version is not raised while a member is down. The exception is a
-member that has never connected: like any node that joins later, it must support the cluster's version.
+member that has never connected: like any node that joins later, it must support the cluster's version. The same
+holds for a learner in another site that has been silent for `REMOTE_PATIENCE_MS`.
 
 A new cluster agrees in the same way before its first election, and its first entry has the result (docs/adr/0056).
 
@@ -27,6 +28,8 @@ from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
 from fastkv.version import __version__
+
+REMOTE_PATIENCE_MS = 300_000
 
 
 class KnownMembers(Protocol):
@@ -102,14 +105,14 @@ class VersionTracker:
         raft, initial = self._raft, self._raft.membership
         if not initial or not initial.is_initial:
             return
-        reachable = 1 + sum(self._gossip.status_of(peer, now) is not None for peer in raft.peers)
-        if reachable < quorum.size(initial.voters):
+        reachable = {raft.node_id, *(peer for peer in raft.peers if self._gossip.status_of(peer, now) is not None)}
+        if len(reachable.intersection(initial.voters)) < quorum.size(initial.voters):
             self._quorum_since = None
         elif self._quorum_since is None:
             self._quorum_since = now
         # Members that start together get time to connect. Requests that wait for a leader must not time out.
         waited = -1 if self._quorum_since is None else now - self._quorum_since
-        awaits_others = reachable < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
+        awaits_others = len(reachable) < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
         awaits_backup = self._members.has_met_restored and not raft.log.last_index
         raft.awaits_members = awaits_others or awaits_backup
         statuses = {peer: status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers}
@@ -126,7 +129,7 @@ class VersionTracker:
         missing = {
             member.node_id: member.limits or current.limits
             for member in current.members
-            if member.disk and member.node_id != raft.node_id and member.node_id not in recent
+            if member.disk and member.node_id not in recent and self._is_awaited(member.node_id, now)
         }
         version, limits = self._agree(recent, missing)
         recorded = {member.node_id: member.limits for member in current.members if member.limits}
@@ -141,6 +144,14 @@ class VersionTracker:
                 raft.change(RecordLimits(limits, higher))
         except ChangeRefused:
             return              # retried on a later call
+
+    def _is_awaited(self, node_id: str, now: int) -> bool:
+        """Return whether a member that has sent no recent status still counts."""
+        progress = self._raft.progress.get(node_id)
+        if progress is None or not progress.is_remote_learner:
+            return node_id != self._raft.node_id
+        status = self._gossip.last_statuses().get(node_id)
+        return (now - (status.received_tick if status else 0)) * self._parameters.tick_ms < REMOTE_PATIENCE_MS
 
     def _agree(
         self, statuses: Mapping[str, PeerStatus], missing: Mapping[str, tuple[int, ...]]

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from fastkv.model.sites import epoch_of
 from fastkv.node.cluster.members import Members
 from fastkv.node.interfaces import Transport
+from fastkv.node.replication.relay import Relay
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
+from fastkv.node.replication.snapshots import SnapshotFetcher
 from fastkv.node.requests.staleness import StalenessTracker
 from fastkv.raft import Message, Raft
 from fastkv.raft.messages import APPEND, HEARTBEAT, QUORUM_KINDS, READ_INDEX
@@ -18,16 +21,34 @@ class RaftReceiver:
     """Passes messages to Raft, except those that this node cannot store or must not count."""
 
     def __init__(
-        self, raft: Raft, log: LogStore, members: Members, installer: SnapshotInstaller, staleness: StalenessTracker
+        self,
+        raft: Raft,
+        log: LogStore,
+        members: Members,
+        installer: SnapshotInstaller,
+        staleness: StalenessTracker,
+        fetch: SnapshotFetcher,
     ) -> None:
         self._raft = raft
         self._log = log
         self._members = members
         self._installer = installer
         self._staleness = staleness
+        self._fetch = fetch
+
+    def note_term(self, term: int) -> None:
+        """Pass on the term in a peer's status. A site without a leader learns of a promotion in this way too."""
+        if not self._postpones(term):
+            self._raft.note_term(term)
+
+    def _postpones(self, term: int) -> bool:
+        """Return whether a new epoch must wait for a snapshot of the old one, which must not replace its entries."""
+        return epoch_of(term) > epoch_of(self._raft.term) and (self._installer.busy or self._fetch.is_finishing)
 
     def receive(self, message: Message) -> None:
         """Pass a peer's message to Raft, unless it must be dropped."""
+        if message.term > self._raft.term and self._postpones(message.term):
+            return
         if message.frm in self._members.unverified_ids:
             if message.kind in QUORUM_KINDS:
                 return
@@ -46,8 +67,9 @@ class RaftReceiver:
 class RaftSender:
     """Passes Raft's messages to the transport."""
 
-    def __init__(self, raft: Raft, transport: Transport, staleness: StalenessTracker) -> None:
+    def __init__(self, raft: Raft, transport: Transport, staleness: StalenessTracker, relay: Relay) -> None:
         self._raft, self._staleness, self._send = raft, staleness, transport.send
+        self._relay = relay
         self.flush: Callable[[], None] = transport.flush
         """The transport's, without a lookup by name."""
 
@@ -56,7 +78,10 @@ class RaftSender:
         for message in messages:
             if message.kind == HEARTBEAT:
                 self._staleness.stamp(message)
-            self._send(message.to, encode_message(message))
+            if not (message.segments and self._relay.hold(message)):
+                self._send(message.to, encode_message(message))
+        if self._relay.held:
+            self._relay.send_held()
 
     def send_early(self) -> None:
         """Send the `send_now` messages without an iteration. A heartbeat or its reply usually needs nothing more."""

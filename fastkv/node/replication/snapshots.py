@@ -16,6 +16,7 @@ from dataclasses import replace
 from fastkv._core.codes import Status
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, Store, StoreFull
+from fastkv.model.sites import epoch_of
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.replication.catch_up import SILENT_TIMEOUTS
 from fastkv.node.replication.snapshot_attempts import LOG_DELETED, SnapshotAttempts
@@ -72,6 +73,8 @@ class SnapshotServer:
         self._creating = False
         self._unused_ticks = 0
         self.sent_bytes = 0
+        self.epoch = 0
+        """A snapshot of an earlier epoch is not offered."""
 
     def handle_request(self, node_id: str, body: bytes) -> None:
         """Handle a request for a chunk. Raise ValueError if the body is malformed."""
@@ -92,7 +95,7 @@ class SnapshotServer:
     def _matches(self, info: SnapshotInfo, request: SnapshotRequest) -> bool:
         if request.index:
             return (request.index, request.checksum) == (info.applied_index, info.checksum)
-        return info.applied_index >= request.min_index
+        return info.applied_index >= request.min_index and epoch_of(info.applied_term) >= self.epoch
 
     def _on_created(self, snapshot: Snapshot | None, error: BaseException | None) -> None:
         self._creating = False
@@ -188,6 +191,8 @@ class SnapshotFetcher:
         self._newer_index = 0
         """The index that is preferred to `_min_index`, after a snapshot did not fit."""
         self.received_bytes = 0
+        self.epoch = 0
+        """A snapshot of an earlier epoch is refused, because it may have writes that were lost."""
         self.attempts = SnapshotAttempts()
         self.problem = ""
         """A human-readable description of the last error; empty if there is none."""
@@ -196,6 +201,11 @@ class SnapshotFetcher:
     def active(self) -> bool:
         """Whether a snapshot is being fetched."""
         return bool(self._sources)
+
+    @property
+    def is_finishing(self) -> bool:
+        """Whether all bytes have arrived, and are being verified."""
+        return self._finishing
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -366,7 +376,8 @@ class SnapshotFetcher:
             return info == self._info
         if info.applied_index < self._newer_index:      # a late chunk of the snapshot that did not fit
             return False
-        if info.applied_index < self._min_index:
+        if info.applied_index < self._min_index or epoch_of(info.applied_term) < self.epoch:
+            self._partial = None
             self._next_source()
             return False
         try:

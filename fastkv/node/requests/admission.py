@@ -99,7 +99,8 @@ class AdmissionControl:
         outgrows_disk = isinstance(error, DiskFull) and checkpointer.unstored_bytes > machine.table.disk_room_bytes
         is_stuck = (checkpointer.over_limit and store_full) or outgrows_disk or not self._log.has_space(MIN_LOG_BYTES)
         self._last_alarm = self._hash_checker.alarm
-        ingress.refuse_reads = Status.CORRUPT_STATE if self._last_alarm else Status.OK
+        unless_corrupt = Status.NO_LEADER if self._raft.is_superseded else Status.OK
+        ingress.refuse_reads = Status.CORRUPT_STATE if self._last_alarm else unless_corrupt
         if refuse := ingress.refuse_reads or (Status.NO_SPACE if is_stuck else Status.OK):
             self._writes.refuse_waiting(refuse)
         ingress.refuse_writes = refuse
@@ -116,9 +117,11 @@ class AdmissionControl:
     def awaits_follower(self, now: int) -> bool:
         """Return whether this leader keeps its log for an active member that is catching up, even on a short disk.
 
-        It does not for a member with a full disk, which may be unable to catch up until more data is deleted.
+        It does not for a member with a full disk, which may be unable to catch up until more data is deleted, nor for
+        one in another site.
         """
-        statuses = [self._gossip.status_of(peer, now) for peer in self._raft.lagging_followers]
+        lagging = [peer for peer in self._raft.lagging_followers if not self._raft.progress[peer].is_remote]
+        statuses = [self._gossip.status_of(peer, now) for peer in lagging]
         return not self.disk_full and any(status is None or status.disk_state < FULL for status in statuses)
 
     def catch_up_limit_bytes(self, now: int, *, keeps_log: bool) -> int:

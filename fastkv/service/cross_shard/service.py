@@ -63,11 +63,11 @@ class CrossShardService:
         may_vouch = self._may_vouch and identity.is_user and not identity.caller.revoked
         if may_vouch and self._authenticator.has_removed_password(identity.credentials.decode("latin-1")):
             identity = Identity(identity.caller, b"")
-        return RemoteAccess(self._forwarder, shard, identity)
+        return RemoteAccess(self._forwarder, shard.within([self._shards.local.node.sites.own]), identity)
 
     def owner_of(self, slot: int, identity: Identity) -> RemoteAccess:
         """Return a client's access to the other shard that has a slot. Raise Moved if this node knows of none."""
-        for shard in self._shards.topology.others:
+        for shard in self._shards.topology.nearby:
             if shard.nodes and shard.owns(slot):
                 return self._remote_access(identity, shard)
         raise Moved(f"this node does not know the shard of slot {slot} yet")

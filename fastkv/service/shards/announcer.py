@@ -34,11 +34,12 @@ class Announcer:
         self._connect = connect
 
     async def announce(self, is_known: Condition, what: str) -> None:
-        """Wait until each node of each shard, including this one, meets a condition; see `wait_for`."""
+        """Wait until each node of each shard in this site, including this one, meets a condition; see `wait_for`."""
         own = self._describe().cluster
+        own = own.within([node.site for node in own.nodes if node.node_id == self._node_id])
         peers = replace(own, nodes=tuple(node for node in own.nodes if node.node_id != self._node_id))
         deadline = time.monotonic() + WAIT_S
-        await self.wait_for([peers, *self._topology.others], is_known, what)
+        await self.wait_for([peers, *self._topology.nearby], is_known, what)
         while not is_known(self._describe()) and (left_s := deadline - time.monotonic()) > 0:
             await self._topology.wait_for_news(left_s)
 

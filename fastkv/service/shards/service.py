@@ -111,7 +111,7 @@ class ShardService:
     def locate(self, slot: int | None) -> Endpoints | None:
         """Return the preferred node of the other shard that has a slot or, without one, that has the users."""
         first = self.local.slots.record.first if self.local.slots else ""
-        for shard in self.topology.others:
+        for shard in self.topology.nearby:
             if shard.nodes and (shard.name == first if slot is None else shard.owns(slot)):
                 return shard.nodes[0]
         return None

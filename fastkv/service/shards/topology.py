@@ -29,6 +29,8 @@ class Topology:
         self._local, self._connect, self._spawn, self._queue_bytes = local, connect, spawn, queue_bytes
         self.others: list[Shard] = []
         """In slot order. For a standby, they include its source."""
+        self.nearby: list[Shard] = []
+        """The same, each with only its nodes in this node's site. Clients and requests are sent to these."""
         self.remotes: dict[str, RemoteShard] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.lost_messages = 0
@@ -54,9 +56,10 @@ class Topology:
         taken = 0 if slots.is_standby else record.own.slots
         self._own_claim = encode_claim(record.deployment, record.own) if taken else b""
         self.others = resolve([each for each in claims if each.name != self._local.name], taken)[: 2 * MAX_SHARDS]
+        self.nearby = [shard.within([self._local.node.sites.own]) for shard in self.others]
         for name in self.remotes.keys() - {each.name for each in self.others}:
             self._drop(name)
-        for shard in self.others:
+        for shard in self.nearby:
             if shard.name not in self.remotes:
                 link = self._connect(shard.name, shard.addresses)
                 remote = RemoteShard(link, record.deployment, self.current_claim, self.update)
@@ -102,7 +105,8 @@ class Topology:
         """Return the addresses of another shard. The record's may be newer than those of its last response."""
         recorded = (self._local.slots.record.own, *self._local.slots.record.others) if self._local.slots else ()
         claims = [each for each in (*self.others, *recorded) if each.name == name]
-        return list(dict.fromkeys(address for each in claims for address in each.addresses))
+        known = Shard(name, nodes=tuple(node for each in claims for node in each.nodes))
+        return list(dict.fromkeys(known.within([self._local.node.sites.own]).addresses))
 
     def current_claim(self) -> bytes:
         """Return this shard's claim. A node without a leader sends none, because it may have missed a split."""
@@ -148,6 +152,6 @@ class Topology:
 
     def stop(self) -> None:
         """Stop polling and relaying."""
-        self.others = []
+        self.others = self.nearby = []
         for name in list(self.remotes):
             self._drop(name)

@@ -24,12 +24,21 @@ interface Overview {
   space: { cluster: Quota; databases: Record<string, DatabaseQuota> };
   problems: { text: string; remedy: string }[];
   shards: Shard[];
+  sites: Site[];
   members: Member[];
   leaderships: Leadership[];
   bounds_ms: number[];
   store_bytes: number;
   disk_free_bytes: number;
   connections: { client: number; redis: number; http: number; etcd?: number };
+}
+
+interface Site {
+  name: string;
+  state: 'active' | 'standby' | 'switching' | 'superseded';
+  members: string[];
+  reachable: string[];
+  lag_s: number | null;
 }
 
 interface Health {
@@ -65,6 +74,7 @@ interface Shard {
 }
 
 interface Member {
+  site?: string;
   id: string;
   address: string;
   role: string;

@@ -5,7 +5,10 @@ import os
 import sys
 
 import pytest
+import yaml
 
+from fastkv.chaos.local.cluster import addresses_of
+from tests.cli.in_process import run
 from tests.deploy.helm.chart import CHART, pod_of, render
 from tests.deploy.manifests import run_in_pod
 from tests.framework.clients import tls_files
@@ -114,3 +117,37 @@ def test_without_a_majority_an_upgrade_is_refused_and_a_pod_may_stop(cluster, me
 def test_a_reachable_voter_is_judged_by_its_report(members, health, stopping, problem):
     members.fetch_health = lambda _: {"status": "ok", "checks": {"caught_up": True}, **health}
     assert members.probe({"id": "node-1", "http": ""}, 100, stopping) == problem
+
+
+@pytest.mark.needs("helm")
+def test_a_second_release_joins_as_a_site_and_takes_over(cluster, members, tmp_path, monkeypatch):
+    found = render("site.name=west", "site.join=east:9001", "advertisedHost=$(POD_NAME).west.example.com")
+    (prepare,) = pod_of(found["StatefulSet", "shop"])["initContainers"]
+    variables = {each["name"]: each.get("value") for each in prepare["env"]}
+    listed = yaml.safe_load(found["ConfigMap", "shop"]["data"]["join.yaml"])["cluster"]
+    assert variables["FASTKV_ENDPOINTS"].endswith(",east:9001")
+    for name in ("SITE", "RELEASE_NAME", "PEER_HOST"):
+        monkeypatch.setenv(name, variables[name])
+    assert members.peer_host(0) == "shop-0.west.example.com"
+    assert listed["nodes"][members.node_at(0)]["raft"] == "shop-0.west.example.com:9001"
+
+    # The pods' fixed ports become free ones. As in the chart, each file lists only its own site.
+    west = [cluster.new_node(members.node_at(ordinal), site="west") for ordinal in range(3)]
+    own = {node.node_id: listed["nodes"][node.node_id] | addresses_of(node) for node in west}
+    send = members.admin
+    monkeypatch.setattr(members, "admin", lambda *to, **request: send(*to, **request | own.get(request.get("id"), {})))
+    monkeypatch.setattr(members, "DATA", tmp_path / "data")
+    for ordinal, node in enumerate(west):
+        node.configure(cluster={"nodes": own, "bootstrap_id": listed["bootstrap_id"]})
+        members.main("join", str(ordinal))
+        node.start()
+    monkeypatch.setenv("FASTKV_ENDPOINTS", ",".join(node.endpoint for node in west))
+    wait_for_voters(members, 3)
+    assert set(members.probe_voters()) == set(own)
+    assert members.upgrade(3)
+
+    eventually(lambda: run("site", "switch", "west").exit_code == 0, what="the switch")
+    monkeypatch.delenv("SITE")
+    monkeypatch.setenv("FASTKV_ENDPOINTS", cluster.endpoints)
+    wait_for_voters(members, 3)
+    assert set(members.probe_voters()) == set(cluster.nodes)

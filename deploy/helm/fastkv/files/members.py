@@ -1,5 +1,7 @@
 """Keep the cluster's members in step with the StatefulSet. Pod NAME-0 is node-1, and so on.
 
+A release with the variable SITE is a further site. Its nodes are SITE-1 and so on, and those count as its voters.
+
 members.py join ORDINAL       add that pod's node, unless it is a member
 members.py stop ORDINAL       wait until that pod's node can stop without risking the majority
 members.py shrink [COUNT]     remove the nodes after the first COUNT, or three
@@ -36,7 +38,7 @@ POLL_S = 2
 
 def node_at(ordinal: int) -> str:
     """Return the ID of a pod's node."""
-    return f"node-{ordinal + 1}"
+    return f"{os.environ.get('SITE', 'node')}-{ordinal + 1}"
 
 
 def host(ordinal: int) -> str:
@@ -45,11 +47,16 @@ def host(ordinal: int) -> str:
     return f"{name}-{ordinal}.{name}-peers"
 
 
-def admin(**request: object) -> Any:
+def peer_host(ordinal: int) -> str:
+    """Return the host at which the other nodes reach a pod."""
+    return os.environ.get("PEER_HOST", "").replace("{pod}", f"{os.environ['RELEASE_NAME']}-{ordinal}") or host(ordinal)
+
+
+def admin(endpoints: str | None = None, **request: object) -> Any:
     """Send an administrative request to the cluster, and return the response."""
     # The reserve reaches a node that is at its connection limit. The image of release 0.4.0 lacks the option.
     options = {"use_reserve": True} if "use_reserve" in signature(fastkv.AsyncClient).parameters else {}
-    with fastkv.connect(from_env=True, timeout=TIMEOUT_S, **options) as kv:
+    with fastkv.connect(endpoints, from_env=True, timeout=TIMEOUT_S, **options) as kv:
         return kv.admin(request)
 
 
@@ -57,6 +64,8 @@ def list_members() -> dict[str, Any]:
     """Return the members by ID as the leader knows them, or nothing if there is no leader."""
     try:
         members = admin(do="members")["members"]
+        if leaders := [member["raft"] for member in members if member["is_leader"] and member["match"] is None]:
+            members = admin(*leaders, do="members")["members"]      # the client does not leave its site
     except fastkv.FastKVError as error:
         print(f"cannot list the members: {error}")
         return {}
@@ -88,9 +97,16 @@ def probe(member: Any, committed: int, stopping: str) -> str:
     return f"cannot send to {', '.join(peers)}" if peers else ""
 
 
+def list_voters() -> list[Any]:
+    """Return this release's members that vote, or would vote in an active site."""
+    members = list_members().values()
+    own = [member for member in members if member.get("site", "default") == os.environ.get("SITE", "default")]
+    return [member for member in own if member["role"] == "voter"] or own
+
+
 def probe_voters(stopping: str = "") -> dict[str, str]:
     """Return the result of `probe` for each voter, or nothing if there is no leader."""
-    voters = [member for member in list_members().values() if member["role"] == "voter"]
+    voters = list_voters()
     committed = median_low(voter["match"] for voter in voters) if voters else 0
     return {voter["id"]: probe(voter, committed, stopping) for voter in voters}
 
@@ -116,7 +132,9 @@ def join(ordinal: int) -> bool:
             kept.mkdir(parents=True)
             directory.rename(kept / node_id)
             print(f"{node_id} is not a member: moved its old data to {kept}")
-        admin(do="add", id=node_id, raft=f"{host(ordinal)}:9001", http=f"{host(ordinal)}:8081", vote=True)
+        site = {"site": os.environ["SITE"]} if "SITE" in os.environ else {}
+        name = peer_host(ordinal)
+        admin(do="add", id=node_id, raft=f"{name}:9001", http=f"{name}:8081", vote=True, **site)
         print(f"added {node_id}")
     return True
 

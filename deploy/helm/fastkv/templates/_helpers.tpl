@@ -21,6 +21,15 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{ .Values.advertisedHost | default (printf "$(POD_NAME).%s-peers.%s.svc" .Release.Name .Release.Namespace) }}
 {{- end }}
 
+{{/* The host at which the other nodes reach a pod. */}}
+{{- define "fastkv.peerHost" -}}
+{{- if or (.Values.site).advertise (.Values.site).name }}
+{{- required "sites need advertisedHost, which the other site can reach" .Values.advertisedHost }}
+{{- else }}
+{{- printf "$(POD_NAME).%s-peers" .Release.Name }}
+{{- end }}
+{{- end }}
+
 {{/* The open ports, by name. */}}
 {{- define "fastkv.ports" -}}
 raft: 9001
@@ -49,13 +58,18 @@ ports:
 {{- $root := first . }}
 {{- $name := $root.Release.Name }}
 {{- $ports := $root.Values.ports }}
+{{- $prefix := ($root.Values.site).name | default "node" }}
 {{- $nodes := dict }}
 {{- range until (last .) }}
-{{- $host := printf "%s-%d.%s-peers" $name . $name }}
-{{- $_ := set $nodes (printf "node-%d" (add1 .)) (dict "raft" (print $host ":9001") "http" (print $host ":8081")) }}
+{{- $host := include "fastkv.peerHost" $root | replace "$(POD_NAME)" (printf "%s-%d" $name .) }}
+{{- $node := dict "raft" (print $host ":9001") "http" (print $host ":8081") }}
+{{- with ($root.Values.site).name }}
+{{- $_ := set $node "site" . }}
+{{- end }}
+{{- $_ := set $nodes (printf "%s-%d" $prefix (add1 .)) $node }}
 {{- end }}
 {{- $config := dict
-  "cluster" (dict "name" $name "bootstrap_id" "node-1" "data_dir" "/var/lib/fastkv" "nodes" $nodes)
+  "cluster" (dict "name" $name "bootstrap_id" (print $prefix "-1") "data_dir" "/var/lib/fastkv" "nodes" $nodes)
   "server" (dict "host" "::" "redis_port" $ports.redis "sentinel_port" $ports.sentinel
     "redis_cluster_port" $ports.redisCluster "etcd_port" $ports.etcd)
   "tls" (dict "ca" "/etc/kvstore-tls/ca.crt" "cert" "/etc/kvstore-tls/tls.crt" "key" "/etc/kvstore-tls/tls.key")
@@ -114,6 +128,9 @@ command: ["/bin/bash", "-ec"]
 - {name: FASTKV_CA, value: /etc/kvstore-tls/ca.crt}
 - {name: FASTKV_USER, value: admin}
 - {name: FASTKV_PASSWORD_FILE, value: /etc/kvstore-admin/password}
+{{- with (.Values.site).name }}
+- {name: SITE, value: {{ . }}}
+{{- end }}
 {{- range .Values.extraEnv }}
 - {{ toJson . }}
 {{- end }}
@@ -124,8 +141,12 @@ command: ["/bin/bash", "-ec"]
 {{- $name := .Release.Name -}}
 {{ include "fastkv.env" . }}
 - {name: RELEASE_NAME, value: {{ $name | quote }}}
+{{- if or (.Values.site).advertise (.Values.site).name }}
+- {name: PEER_HOST, value: {{ include "fastkv.peerHost" . | replace "$(POD_NAME)" "{pod}" | quote }}}
+{{- end }}
 - name: FASTKV_ENDPOINTS
   value: {{ range until 3 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}-peers:9001{{ end }}
+{{- if (.Values.site).name }},{{ required "site.name needs site.join" .Values.site.join }}{{ end }}
 {{- end }}
 
 {{- define "fastkv.mounts" -}}

@@ -1,7 +1,7 @@
 {{- if .Values.tls.certManager.enabled }}
 {{- $name := .Release.Name }}
-{{- if and (.Values.shards).group (not .Values.tls.certManager.issuerRef) }}
-{{- fail "shards need a common CA: set tls.certManager.issuerRef" }}
+{{- if and (or (.Values.shards).group (.Values.site).name) (not .Values.tls.certManager.issuerRef) }}
+{{- fail "shards and sites need a common CA: set tls.certManager.issuerRef" }}
 {{- end }}
 {{- if not .Values.tls.certManager.issuerRef -}}
 apiVersion: cert-manager.io/v1

@@ -37,6 +37,9 @@ metadata:
   annotations: {{ toJson $.Values.podServices.annotations | replace "$(POD_NAME)" $pod }}
 spec:
   type: {{ $.Values.podServices.type }}
+  {{- if or ($.Values.site).advertise ($.Values.site).name }}
+  publishNotReadyAddresses: true
+  {{- end }}
   selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
   {{- include "fastkv.serviceSpec" $ | nindent 2 }}
 {{- end }}

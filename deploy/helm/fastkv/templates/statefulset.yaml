@@ -1,4 +1,9 @@
 {{- $host := include "fastkv.advertisedHost" . -}}
+{{- $site := (.Values.site).name -}}
+{{- $prefix := $site | default "node" -}}
+{{- if and $site .Values.restore.from }}
+{{- fail "a further site copies the cluster's data: remove restore.from" }}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -69,7 +74,7 @@ spec:
           args:
             - |
               ((node = ${POD_NAME##*-} + 1))
-              if ((node > 3)); then
+              if ((node > {{ empty $site | ternary 3 0 }})); then
                   python /etc/kvstore/members.py join "${POD_NAME##*-}"
               {{- if .Values.restore.from }}
               elif [[ ! -e /var/lib/fastkv/node-$node ]]; then
@@ -104,8 +109,12 @@ spec:
             - |
               (umask 077 && { printf admin: && cat "$FASTKV_PASSWORD_FILE"; } > /dev/shm/first-user)
               ((node = ${POD_NAME##*-} + 1))
+              {{- if $site }}
+              exec fastkv serve --config /etc/kvstore/join.yaml --node-id "{{ $site }}-$node" --join
+              {{- else }}
               ((node <= 3)) || exec fastkv serve --config /etc/kvstore/join.yaml --node-id "node-$node" --join
               exec fastkv serve --config /etc/kvstore/cluster.yaml --node-id "node-$node"
+              {{- end }}
           env:
             {{- include "fastkv.env" . | nindent 12 }}
             - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
@@ -154,7 +163,7 @@ spec:
                   - |
                     ((node = ${POD_NAME##*-} + 1))
                     python /etc/kvstore/members.py stop "${POD_NAME##*-}" 2>&1 | tee /proc/1/fd/2
-                    fastkv leader transfer --from "node-$node" --timeout 10
+                    fastkv leader transfer --from "{{ $prefix }}-$node" --timeout 10
                     sleep 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:

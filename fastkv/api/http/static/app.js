@@ -1,7 +1,7 @@
 // Entry point: shows the view in the address, and polls the node every second, even while it is unreachable.
 
 import { ApiError, overview, user } from './api.js';
-import { showMembers, showShards } from './cluster.js';
+import { showMembers, showShards, showSites } from './cluster.js';
 import { DiagnosisView } from './diagnosis.js';
 import { $, childrenOf, focusedElement, queryAll, setText } from './dom.js';
 import { History } from './history.js';
@@ -74,6 +74,7 @@ function show(view) {
   showProblems(view);
   showOverview(view, history);
   showMembers(view, history);
+  showSites(view);
   showShards(view);
   timeline.show(view);
   if (isBrowsing()) keys.update(view);

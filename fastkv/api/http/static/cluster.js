@@ -1,7 +1,9 @@
-// The tables of members and shards.
+// The tables of members, sites and shards.
 
 import { $, UNKNOWN, el, formatInt, formatMs, formatShort, query, reconcile, required, setText } from './dom.js';
 import { LAG_WARN } from './problems.js';
+
+const SITE_LAG_WARN_S = 30;
 
 /**
  * @param {Overview} view
@@ -15,7 +17,7 @@ export function showMembers(view, history) {
     const isLost = member.state === 'Unknown';
     row.className = isLost ? 'lost' : '';
     required(query(cells[0], '.here')).hidden = !isHere;
-    setText(required(query(cells[0], 'small')), member.address);
+    setText(required(query(cells[0], 'small')), member.address + (member.site ? `, site ${member.site}` : ''));
     const chip = cells[1].children[0];
     chip.className = `chip ${member.state.toLowerCase()}`;
     const kind = member.role === 'leaving' ? ' (leaving)' : '';
@@ -48,6 +50,24 @@ function memberRow(member) {
       el('span', { class: 'here', title: 'The node that serves this page' }, 'this node'), el('small')),
     el('td', { role: 'cell', 'data-label': 'Role' }, el('span', { class: 'chip' })),
     number('Term'), number('Lag'), number('Round trip'), number('Applied'), number('Reads/s'), number('Writes/s'));
+}
+
+/** @param {Overview} view */
+export function showSites({ sites }) {
+  $('sites-card').hidden = !sites.length;
+  reconcile($('sites'), sites, ({ name }) => name, siteRow, ({ children: cells }, site) => {
+    setText(cells[1], site.state);
+    cells[1].className = site.state === 'superseded' ? 'bad' : '';
+    setText(cells[2], `${site.reachable.length} of ${site.members.length}`);
+    setText(cells[3], site.lag_s === null ? UNKNOWN : `${site.lag_s.toFixed(2)} s`);
+    cells[3].className = (site.lag_s ?? Infinity) > SITE_LAG_WARN_S ? 'bad' : '';
+  });
+}
+
+/** @param {Site} site */
+function siteRow({ name }) {
+  return el('tr', { role: 'row' }, el('th', { role: 'rowheader', scope: 'row' }, el('span', { class: 'id' }, name)),
+    ...['State', 'Reachable', 'Lag'].map((label) => el('td', { role: 'cell', 'data-label': label })));
 }
 
 /**

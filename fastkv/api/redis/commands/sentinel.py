@@ -139,7 +139,9 @@ async def check_quorum(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL CKQUORUM name: fail unless this node reaches a majority of the voters."""
     _check_name(session, arguments[0])
     topology = session.clients.masters.update()
-    usable = sum(topology.nodes[voter].health != Health.DOWN for voter in topology.status.membership.voters)
+    up = {name for name, node in topology.nodes.items() if node.health != Health.DOWN}
+    up |= topology.status.peers.keys() - topology.nodes.keys()      # those in other sites
+    usable = len(up.intersection(topology.status.membership.voters))
     if usable < _quorum(topology):
         raise CommandError(f"NOQUORUM {usable} usable Sentinels. A failover needs {_quorum(topology)}", "NO_LEADER")
     return SimpleString(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")

@@ -23,7 +23,7 @@ async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
     parse_int64(arguments[0])
     if parse_int64(arguments[1], "ERR timeout is not an integer or out of range") < 0:
         raise CommandError("ERR timeout is negative")
-    return session.service.reports.cluster_status()["cluster_size"] // 2
+    return len(session.service.status().membership.voters) // 2
 
 
 async def wait_aof(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -25,6 +25,7 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.rdb_file import has_field_ttls, has_unportable_stream, write_rdb
 from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
+from fastkv.rdb import LOST_KEYS_OPTION
 from fastkv.rdb.target import VALKEY, normalize_target, parse_target
 from fastkv.service.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
@@ -54,7 +55,7 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR syntax error")
     for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
         await pause()
-        if option == b"rdb-only":
+        if option in (b"rdb-only", LOST_KEYS_OPTION):
             session.info.sync_options[option] = "1" if value == b"1" else ""
         elif option == b"capa":
             session.info.sync_options |= CAPABILITIES.get(value.lower(), {})
@@ -90,7 +91,17 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     return NO_REPLY
 
 
-def _encoder(session: Session) -> Encoder:
+def _lost_after_revision(session: Session) -> int | None:
+    """Return the revision after which the client wants the changed keys; None for an ordinary file."""
+    if not session.info.sync_options.get(LOST_KEYS_OPTION):
+        return None
+    revision = session.service.sites.describe_node()["lost_after_revision"]
+    if revision is None:
+        raise CommandError("ERR this node has not diverged from a promoted site, so it has no lost keys")
+    return revision
+
+
+def _encoder(session: Session, after_revision: int) -> Encoder:
     time_ms = session.service.time_ms
     is_corrected = session.service.capabilities.clock_correction
     wall_ms = time_ms if is_corrected else time.time_ns() // 1_000_000      # this node's clock may be the wrong one
@@ -103,7 +114,10 @@ def _encoder(session: Session) -> Encoder:
             return
         is_unportable = target is None and has_unportable_stream(checkpoint, _keepalive(write))
         write(b"$EOF:%b\r\n" % mark)
-        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, target=target, is_unportable=is_unportable)
+        write_rdb(
+            checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, target=target, is_unportable=is_unportable,
+            after_revision=after_revision,
+        )  # fmt: skip
         write(mark)
 
     return encode
@@ -125,11 +139,13 @@ def _keepalive(write: Callable[[bytes], object]) -> Callable[[], None]:
 async def _open_transfer(session: Session, backups: BackupServer) -> socket.socket:
     """Return the socket on which the transfer arrives. As in Redis, the client receives empty lines meanwhile."""
     opened: asyncio.Future[socket.socket | CommandError] = asyncio.get_running_loop().create_future()
+    after_revision = _lost_after_revision(session)
     backups.open_relay(
         session,
         lambda _, source: opened.set_result(source),
         lambda status, text: opened.set_result(error_for_status(status, text)),
-        _encoder(session),
+        _encoder(session, after_revision or 0),
+        is_superseded=after_revision is not None,
     )
     try:
         await asyncio.wait([opened], timeout=KEEPALIVE_S)

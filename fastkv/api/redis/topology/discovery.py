@@ -45,6 +45,7 @@ def endpoints_of(config: NodeConfig, status: NodeStatus, member: Member) -> Endp
         http=advertised_address(config, status, name, "http") or member.http,
         redis=str(port_address(config, status, name, "redis_cluster") or redis_address(config, status, name)),
         binary=advertised_address(config, status, name, "binary"),
+        site=member.site,
     )
 
 

@@ -16,6 +16,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.api.redis.topology.master import Health, Topology, can_serve
 from fastkv.api.redis.topology.sentinel_events import EVENT_NAMES, events_between
+from fastkv.rdb import LOST_KEYS_OPTION
 
 log = logging.getLogger(__name__)
 
@@ -98,9 +99,9 @@ class FailoverMonitor:
         if serves_reads:        # so a client that returns may stay, and the sentinel still works
             self._send_away(lambda each: each.info.started_at <= since and not (_reads_locally(each) or _listens(each)))
         else:
-            self._masters.is_out_of_service, has_alarm = True, bool(status.alarm)
+            self._masters.is_out_of_service, is_unusable = True, bool(status.alarm) or status.is_superseded
             before = now - grace_s
-            self._send_away(lambda each: each.info.started_at <= before and (has_alarm or not _reads_locally(each)))
+            self._send_away(lambda each: each.info.started_at <= before and not _may_stay(each, is_unusable))
 
     def _send_away(self, applies: Callable[[Session], bool]) -> None:
         for session in list(filter(applies, self._sessions)):
@@ -119,6 +120,11 @@ class FailoverMonitor:
             for channel, text in events_between(self._config, old, new, on_sentinel_port=on_sentinel_port):
                 for session in [each for each in self._sessions if each.info.on_sentinel_port == on_sentinel_port]:
                     _deliver(session, channel, text.encode())
+
+
+def _may_stay(session: Session, is_unusable: bool) -> bool:
+    """Return whether a node without a leader is still of use to a client."""
+    return LOST_KEYS_OPTION in session.info.sync_options or (_reads_locally(session) and not is_unusable)
 
 
 def _reads_locally(session: Session) -> bool:

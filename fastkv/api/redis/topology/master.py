@@ -2,6 +2,8 @@
 
 Each node reports its health and the latest master that it knows in its status. Only the leader chooses a master, and it
 keeps the current one for as long as that can serve. Safety does not depend on this, because every node accepts writes.
+
+Each site has its own master, and lists only its own members. In a site without the leader, the first member chooses.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
+from functools import partial
 from typing import Any, NamedTuple
 
 from fastkv.api.redis.topology.discovery import port_address, redis_address
@@ -187,13 +190,17 @@ class MasterTracker:
         self._update_suspects(status, now)
 
         decoded = ((peer, Report.decode(fields.get(REPORT_FIELD))) for peer, fields in status.reports.items())
-        reports = {peer: report for peer, report in decoded if report is not None}
+        is_remote = partial(status.membership.is_remote, status.node_id)
+        reports = {peer: report for peer, report in decoded if report is not None and not is_remote(peer)}
         own = reports[status.node_id] = Report(self._own_health(status), self.report.master, self.rejected_epoch)
-        names = sorted(member.node_id for member in status.membership.members)
+        names = sorted(member.node_id for member in status.membership.members if not is_remote(member.node_id))
         nodes = {name: self._describe(status, name, reports.get(name), now) for name in names}
         master = max((report.master for report in reports.values() if report.master), default=None)
 
         leader = nodes.get(status.leader)
+        if is_remote(status.leader):
+            usable = (node for name, node in nodes.items() if node.is_up and name not in self._suspect_since)
+            leader = next(usable, None)
         if leader is not None and is_awake and (master is None or master.term <= status.term):
             if leader.names_itself:
                 master = _appoint(leader, master, status.term)

@@ -87,7 +87,7 @@ class SlotFollower:
                 subscriber.send(b"sunsubscribe", name, len(subscriber.names[SHARD_CHANNEL]))
 
     async def _wait_for_subscribers(self, source: str) -> None:
-        sources = [shard for shard in self._shards.topology.others if shard.name == source]
+        sources = [shard for shard in self._shards.topology.nearby if shard.name == source]
         what = "the end of subscriptions to moved shard channels"
         try:
             await self._shards.announcer.wait_for(sources, lambda found: not found.is_unsubscribing, what, HOLD_S)

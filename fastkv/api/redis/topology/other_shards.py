@@ -23,7 +23,7 @@ def _is_confirmed_down(service: NodeService, name: str) -> bool:
 def describe_others(service: NodeService) -> list[Shard]:
     """Return the other shards. One that is down keeps its slots and its primary, or clients would connect to none."""
     topology, found = service.shards.topology, []
-    for shard in topology.others:
+    for shard in topology.nearby:
         remote = topology.remotes[shard.name]
         offline = remote.description.offline if remote.description else []
         has_failed = remote.is_down and _is_confirmed_down(service, shard.name)

@@ -54,6 +54,8 @@ def _online_members(service: NodeService, topology: Topology) -> set[str]:
         return set()
     if topology.master is not None and topology.is_master_reached:      # one missing link must not change the primary
         reachable.add(topology.master.node_id)
+    if status.is_superseded:
+        return set()
     if status.alarm:
         reachable.discard(status.node_id)
     exhausted = {name for name, peer in status.peers.items() if peer.disk_state >= DiskState.DISK_EXHAUSTED}
@@ -92,7 +94,8 @@ def describe_shard(clients: ClientRegistry) -> Shard:
 def last_primary(clients: ClientRegistry, own: Shard) -> ShardNode:
     """Return the primary that other nodes name for this shard, while this node is cut off or has no majority."""
     name, topology = clients.service.config.cluster.name, clients.service.shards.topology
-    polled = [shard for each in topology.current.values() for shard in each.shards]
+    site = clients.service.status().site
+    polled = [shard.within([site]) for each in topology.current.values() for shard in each.shards]
     for member in [shard.nodes[0] for shard in polled if shard.name == name and shard.nodes]:
         if (address := parse_host_port(member.redis)) and (peer := parse_host_port(member.raft)):
             return ShardNode(cluster_id(name, member.node_id), address, peer.port, 0, is_online=False)
@@ -109,8 +112,9 @@ def list_endpoints(clients: ClientRegistry) -> dict[Endpoints, bool]:
     for member in status.membership.members:
         found[endpoints_of(config, status, member)] = member.node_id in online
 
-    def rank(node: Endpoints) -> tuple[bool, bool, bool]:
+    def rank(node: Endpoints) -> tuple[bool, bool, bool, bool]:
         is_primary = primary is not None and primary.id == cluster_id(config.cluster.name, node.node_id)
-        return not is_primary, not found[node], primary is None and node.node_id != status.leader
+        is_follower = primary is None and node.node_id != status.leader
+        return not is_primary, node.site != status.site, not found[node], is_follower
 
     return {node: found[node] for node in sorted(found, key=rank)}

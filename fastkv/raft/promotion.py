@@ -1,0 +1,65 @@
+"""The forced promotion of a site: an election among its members, without the voters (docs/architecture/sites.md).
+
+It breaks Raft's guarantee on purpose: committed entries that the winner lacks are lost. So the election is for the
+first term of a new epoch, whose first entry makes the winner's site the voters. Within an epoch, Raft's rules hold.
+
+A member is *superseded* from the moment it adopts a term of a later epoch until its log has an entry of that epoch. The
+term is durable, so this survives a restart. Such a member does not campaign, and the caller must not serve its state.
+It follows the leader only if it can do so without dropping entries. Otherwise it has *diverged*: it acknowledges
+nothing, and waits for an operator to save its changes and to empty it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from fastkv.model.sites import Promotion, next_epoch
+from fastkv.raft import election
+from fastkv.raft.membership import ChangeRefused
+from fastkv.raft.messages import Message
+
+if TYPE_CHECKING:
+    from fastkv.raft.raft import Raft
+
+
+def campaign(raft: Raft, revision: int) -> None:
+    """Start the election. As in any other, it needs a majority that has no leader and no more advanced log."""
+    membership = raft.membership
+    site = membership.site_of(raft.node_id)
+    if raft.node_id not in membership.voters_in(site):
+        raise ChangeRefused(f"{raft.node_id} is not one of the members that would vote in site {site!r}")
+    if site == membership.active_site and not membership.outgoing and not raft.is_superseded:
+        raise ChangeRefused(f"site {site!r} is already active")
+    if raft.hears_leader:
+        raise ChangeRefused(f"the leader {raft.leader} is reachable")
+    if not raft.can_campaign or raft.ticks < raft.abstains_until:
+        raise ChangeRefused(f"{raft.node_id} cannot lead now; see its problems in `fastkv inspect status`")
+    promotion = Promotion(site, next_epoch(raft.term, membership.sites.index(site)), revision)
+    election.campaign(raft, pre_vote=True, promotion=membership.promoted(promotion))
+
+
+def may_append(raft: Raft, message: Message) -> bool:
+    """Return whether a superseded member may handle an APPEND as usual.
+
+    The leader probes from the end of the log. If this log is a prefix of the leader's, it matches exactly at its end.
+    """
+    if raft.verified_index or message.index > raft.log.last_index:
+        return True
+    # A member that has voted for this leader has agreed to lose what is not committed.
+    kept_index = raft.commit_index if raft.vote == message.frm else raft.log.last_index
+    if raft.log.matches(message.index, message.log_term):
+        return _record(raft, can_follow=message.index >= kept_index)
+    return message.index > kept_index or _record(raft, can_follow=False)
+
+
+def may_restore(raft: Raft, message: Message) -> bool:
+    """Return whether a superseded member may replace its state with a snapshot."""
+    has_agreed = raft.vote == message.frm and message.index > raft.commit_index
+    return _record(raft, can_follow=raft.verified_index > 0 or raft.log.last_index == 0 or has_agreed)
+
+
+def _record(raft: Raft, *, can_follow: bool) -> bool:
+    raft.has_diverged = not can_follow
+    if raft.has_diverged:       # the last entries may have been acknowledged too, so the operator must see them
+        raft.commit_to(raft.log.last_index)
+    return can_follow

@@ -1,0 +1,62 @@
+"""The requests about sites that one node executes without a leader. `site_switch` is a change of the membership."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.denials import admin_denied
+from fastkv.node import Node
+from fastkv.node.cluster.admin import AdminCallback
+from fastkv.raft import ChangeRefused
+from fastkv.service.principal import Caller
+from fastkv.wire.members import SiteNode
+
+LOCAL_ACTIONS = ("site_promote", "site_rejoin")
+
+
+class SiteService:
+    """There is no leader to confirm the permissions, so those that this node has applied count."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self.on_rejoin: Callable[[], None] | None = None
+        """Restarts the node without its data. Raises OSError."""
+
+    @property
+    def remote_peers(self) -> set[str]:
+        """The members in other sites."""
+        return self._node.sites.remote_peers
+
+    def describe_node(self) -> SiteNode:
+        """Describe this node."""
+        return self._node.sites.describe_node()
+
+    def execute(self, caller: Caller, request: dict[str, Any], deliver: AdminCallback) -> None:
+        """Begin a promotion or a rejoin. The caller finds the outcome in the nodes' statuses."""
+        if not caller.has_permission("members"):
+            deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, "members").decode()})
+            return
+        try:
+            if request["do"] == "site_promote":
+                self._node.sites.promote(str(request.get("site")))
+            else:
+                self._rejoin(request.get("last_index"))
+        except ChangeRefused as refused:
+            deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
+        else:
+            deliver(Status.OK, {})
+        self._node.ingress.request_wake()
+
+    def _rejoin(self, last_index: object) -> None:
+        """Empty this node. `last_index` shows that the caller has seen the log that is lost."""
+        own = self.describe_node()
+        if own["lost_after_revision"] is None or self.on_rejoin is None:
+            raise ChangeRefused("this node has not diverged from a promoted site, so it keeps its data")
+        if last_index != own["last_index"]:
+            raise ChangeRefused(f'"last_index" must be that of the log to discard, {own["last_index"]}')
+        try:
+            self.on_rejoin()
+        except OSError as error:
+            raise ChangeRefused(f"cannot write to the data directory: {error}") from None

@@ -1,0 +1,163 @@
+"""Sites: what their learners are sent, the switch by joint consensus, and the election that starts an epoch."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.model.sites import MAX_SITES, REVISION_BLOCK, TERMS_PER_EPOCH, epoch_of, first_revision, next_epoch
+from fastkv.raft import LEADER, LEARNER, AddMember, ChangeRefused, Member, Membership, Message, Promote, SwitchSite
+from fastkv.raft.membership import plan
+from fastkv.raft.messages import SNAPSHOT
+from tests.raft.harness import Cluster, batch
+
+EAST, WEST = "abc", "xyz"
+MEMBERS = Membership.of(Member(name, site="east" if name in EAST else "west") for name in EAST + WEST)
+
+
+def heartbeat(cluster, leader="a", without=""):
+    cluster.ticks(leader, cluster.rafts[leader].parameters.heartbeat_ticks)
+    cluster.stabilize(without=without)
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(*EAST, *WEST)
+    for name in cluster.names:
+        cluster.disks[name].membership = MEMBERS
+        cluster.start(name)
+    cluster.elect("a")
+    heartbeat(cluster), heartbeat(cluster)
+    assert set(cluster.applied.values()) == {1}
+    return cluster
+
+
+def write(cluster, without=""):
+    cluster.rafts["a"].propose(batch("key"))
+    cluster.stabilize(without=without)
+    heartbeat(cluster, without=without), heartbeat(cluster, without=without)
+
+
+def forget_leader(cluster):
+    for name in WEST:
+        cluster.ticks(name, 10 * cluster.rafts[name].quorum_ticks)
+    cluster.wire.clear()
+
+
+def promote(cluster, name, without=EAST):
+    cluster.rafts[name].promote_site(0)
+    cluster.stabilize(without=without)
+    return cluster.rafts[name]
+
+
+def test_another_site_gets_only_committed_entries_with_a_heartbeat(cluster):
+    cluster.rafts["a"].propose(batch("key"))
+    heartbeat(cluster, without="bc")
+    assert cluster.rafts["x"].log.last_index == 1
+    heartbeat(cluster), heartbeat(cluster)
+    assert cluster.rafts["x"].log.last_index == 2
+
+
+def test_a_read_in_another_site_does_not_wait_for_a_heartbeat(cluster):
+    cluster.rafts["a"].propose(batch("key"))
+    cluster.stabilize()
+    cluster.rafts["x"].read(7)
+    cluster.stabilize()
+    assert cluster.rafts["x"].log.last_index == 2
+
+
+def test_a_switch_keeps_the_old_voters_as_learners(cluster):
+    cluster.rafts["a"].change(SwitchSite("west"))
+    assert cluster.rafts["a"].quorum_ticks == 5 * cluster.rafts["a"].parameters.election_ticks
+    cluster.stabilize()
+    (leader,) = [raft for raft in cluster.rafts.values() if raft.role == LEADER]
+    assert leader.quorum_ticks == leader.parameters.election_ticks
+    assert (leader.membership.voters, leader.membership.voters_in("east")) == (tuple(WEST), tuple(EAST))
+    assert cluster.rafts["a"].role == LEARNER
+    assert Membership.decode(leader.membership.encode()) == leader.membership
+
+
+def test_a_switch_to_a_lagging_site_is_refused(cluster):
+    cluster.rafts["a"].propose(batch("key"))
+    for _ in range(8 * cluster.rafts["a"].parameters.election_ticks):
+        heartbeat(cluster, without="yz")
+    with pytest.raises(ChangeRefused, match="lagging: y, z"):
+        cluster.rafts["a"].change(SwitchSite("west"), since=0)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (SwitchSite("north"), "not found; the sites are east, west"),
+        (SwitchSite("east"), "already active"),
+        (Promote("x"), "not active"),
+        (AddMember(Member("d", site="west", replaces="a")), "in another site"),
+    ],
+)
+def test_invalid_changes_are_refused(change, reason):
+    with pytest.raises(ChangeRefused, match=reason):
+        plan(MEMBERS, change)
+
+
+def test_the_number_of_sites_is_limited():
+    full = Membership.of(Member(str(number), site=str(number)) for number in range(MAX_SITES))
+    with pytest.raises(ChangeRefused, match="too many sites"):
+        plan(full, AddMember(Member("new", site="new")))
+
+
+def test_a_promotion_needs_a_silent_leader_and_another_site(cluster):
+    with pytest.raises(ChangeRefused, match="the leader a is reachable"):
+        cluster.rafts["x"].promote_site(0)
+    with pytest.raises(ChangeRefused, match="already active"):
+        cluster.rafts["b"].promote_site(0)
+    forget_leader(cluster)
+    cluster.rafts["x"].may_lead = False
+    with pytest.raises(ChangeRefused, match="cannot lead now"):
+        cluster.rafts["x"].promote_site(0)
+
+
+def test_only_the_most_advanced_log_of_a_majority_is_promoted(cluster):
+    write(cluster, without="x")
+    forget_leader(cluster)
+    assert promote(cluster, "x").role == LEARNER
+    leader = promote(cluster, "y")
+    assert (leader.role, leader.membership.voters, leader.term % TERMS_PER_EPOCH) == (LEADER, tuple(WEST), 0)
+    heartbeat(cluster, "y", without=EAST)
+    assert [cluster.applied[name] for name in WEST] == [3, 3, 3]
+
+
+def test_a_promotion_without_a_majority_ends_and_changes_nothing(cluster):
+    forget_leader(cluster)
+    raft = promote(cluster, "x", without=EAST + "yz")
+    forget_leader(cluster)
+    assert (raft.role, raft.term, raft.promotion) == (LEARNER, 1, None)
+
+
+def test_an_old_node_follows_only_if_it_loses_nothing(cluster):
+    write(cluster, without="c" + WEST)
+    forget_leader(cluster)
+    promote(cluster, "x")
+    for _ in range(3):
+        heartbeat(cluster, "x")
+    assert [cluster.rafts[name].has_diverged for name in EAST] == [True, True, False]
+    assert [cluster.disks[name].terms()[-1] for name in EAST] == [1, 1, cluster.rafts["x"].term]
+    cluster.start("a")
+    raft = cluster.elect("a", without=WEST)
+    assert (raft.is_superseded, raft.leader) == (True, "")
+    raft.step(Message(SNAPSHOT, "x", "a", raft.term, index=9))
+    assert (raft.has_diverged, raft.next_ready.snapshot_wanted) == (True, 0)
+
+
+def test_a_status_with_a_later_epoch_deposes_a_leader(cluster):
+    leader = cluster.rafts["a"]
+    leader.note_term(5)
+    assert leader.role == LEADER
+    leader.note_term(9 * TERMS_PER_EPOCH)
+    assert (leader.role != LEADER, leader.is_superseded) == (True, True)
+
+
+def test_sites_share_no_epoch_and_epochs_no_revision():
+    epochs = {next_epoch(term, site) for term in (7, 9 * TERMS_PER_EPOCH + 7) for site in range(MAX_SITES)}
+    assert len(epochs) == 2 * MAX_SITES
+    assert min(epochs) > epoch_of(7)
+    assert len({first_revision(epoch, 1000) // REVISION_BLOCK for epoch in epochs}) == len(epochs)
+    assert first_revision(8, 100 * REVISION_BLOCK - 1) >= 101 * REVISION_BLOCK
