@@ -14,7 +14,8 @@ KNOWN = {
     frozenset(
         f"fastkv.raft.{name}"
         for name in (
-            "busy", "conf_change", "election", "follower", "handlers", "leader", "leader_transfer", "raft", "snapshots",
+            "busy", "conf_change", "election", "follower", "handlers", "leader", "leader_transfer", "promotion", "raft",
+            "snapshots",
         )
     ): "each role is a file of functions over the one state of `Raft`, which calls them",
 }

@@ -11,7 +11,8 @@ import argparse
 import asyncio
 import signal
 import sys
-from itertools import permutations
+from collections.abc import Iterable
+from itertools import product
 
 from fastkv.chaos.injection.proxy import Links, Rule, precise_loop
 
@@ -20,10 +21,12 @@ def main() -> int:
     """Run until SIGTERM."""
     parser = argparse.ArgumentParser(prog="python -m bench.cluster.delay_proxy", description=__doc__)
     parser.add_argument("--delay-ms", type=float, required=True, help="one-way delay between any two nodes")
+    parser.add_argument("--sources", help="delay only what these nodes send, with commas (default: all)")
     parser.add_argument("nodes", nargs="+", type=_node, metavar="NODE=PORT:PORT")
     options = parser.parse_args()
     with asyncio.Runner(loop_factory=precise_loop) as runner:
-        runner.run(serve(dict(options.nodes), options.delay_ms / 1000))
+        nodes = dict(options.nodes)
+        runner.run(serve(nodes, options.sources.split(",") if options.sources else nodes, options.delay_ms / 1000))
     return 0
 
 
@@ -33,10 +36,10 @@ def _node(text: str) -> tuple[str, tuple[int, int]]:
     return name, (int(listening), int(own))
 
 
-async def serve(nodes: dict[str, tuple[int, int]], delay_s: float) -> None:
+async def serve(nodes: dict[str, tuple[int, int]], sources: Iterable[str], delay_s: float) -> None:
     """Run the proxies until SIGTERM."""
     links = Links(nodes)
-    for source, target in permutations(nodes, 2):
+    for source, target in product(sources, nodes):
         links.set(source, target, Rule(delay_s=delay_s))
     await links.start()
     stopped = asyncio.Event()

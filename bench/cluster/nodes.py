@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -29,15 +29,18 @@ class Nodes(Cluster):
     """Nodes that run the code in `checkout`, and that `servers` measures and stops.
 
     `delay_ms` delays all traffic between nodes, but not that of clients. `credentials` is the `Authorization` header.
+    With two `sites`, the first has no proxies: what it sends to the second takes the delay of both directions.
     """
 
     def __init__(
         self, directory: Path, servers: Servers, *, count: int = 3, settings: Settings | None = None,
         delay_ms: float = 0.0, checkout: Path = CHECKOUT, credentials: bytes = b"", etcd: bool = False,
+        sites: Sequence[str] = (),
     ) -> None:  # fmt: skip
         # Cache bytecode as an installed package does, so that restarts do not recompile the sources.
         wrap = ("env", "-C", str(directory), f"PYTHONPATH={checkout}", "PYTHONDONTWRITEBYTECODE=")
-        super().__init__(directory, count, settings=merge_settings(SETTINGS, settings or {}), etcd=etcd, wrap=wrap)
+        settings = merge_settings(SETTINGS, settings or {})
+        super().__init__(directory, count, settings=settings, etcd=etcd, wrap=wrap, sites=sites)
         self.servers = servers
         self.cleanup.callback(self._discard_rows)
         servers.adopt(self)
@@ -45,8 +48,11 @@ class Nodes(Cluster):
             node.has_own_session = True     # like the servers that it is compared with
             node.headers = {"Authorization": credentials.decode()} if credentials else {}
         if delay_ms:        # in a process of its own, so that the load generator does not delay it further
-            command = [sys.executable, "-m", "bench.cluster.delay_proxy", "--delay-ms", str(delay_ms)]
-            for node, port in zip(self, free_ports(count), strict=True):
+            command = [sys.executable, "-m", "bench.cluster.delay_proxy", f"--delay-ms={delay_ms * (len(sites) or 1)}"]
+            near = self.site(sites[0]) if sites else []
+            command += [f"--sources={','.join(node.node_id for node in near)}"]
+            for node in [node for node in self if node not in near]:
+                (port,) = free_ports(1)
                 command.append(f"{node.node_id}={node.raft_port}:{port}")
                 node.listen_behind_proxy(port)
             servers.start("links", command, {"PYTHONPATH": str(CHECKOUT)})

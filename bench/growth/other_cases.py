@@ -118,7 +118,8 @@ OMITTED = {
         ADMIN:backup_saved ADMIN:backup_claim ADMIN:trial""",
     "it changes the cluster": """
         Cluster/MemberAdd Cluster/MemberRemove Cluster/MemberUpdate Cluster/MemberPromote Maintenance/MoveLeader
-        ADMIN:add ADMIN:promote ADMIN:remove ADMIN:update ADMIN:transfer ADMIN:shard""",
+        ADMIN:add ADMIN:promote ADMIN:remove ADMIN:update ADMIN:transfer ADMIN:shard
+        ADMIN:site_switch ADMIN:site_promote ADMIN:site_rejoin""",
     "it samples for a given time": "ADMIN:hotkeys",
     "etcd's method has the same implementation": "BACKUP COMPACT ADMIN:defrag",
 }

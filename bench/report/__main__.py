@@ -32,6 +32,7 @@ BENCHMARKS = {
     "pause": "cluster.shards pause --rounds 3",
     "encryption": "cluster.encryption --seconds 5 --rounds 5",
     "failover": "cluster.failover --rounds 10",
+    "sites": "cluster.sites",
     "backup": "cluster.backup --rounds 1",
     "import": "cluster.redis_import --rounds 1 --only replica --valkey {valkey}",
 }

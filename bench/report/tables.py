@@ -208,6 +208,15 @@ def _pauses(results: Results) -> Rows:
     yield f"{len(splits)} splits of a shard", median(splits), max(splits)
 
 
+def _sites(results: Results) -> Rows:
+    found = results["sites"]
+    yield "With a second site", "Median (range)"
+    for name, rounds in found["costs"].items():
+        yield f"{name}, relative to one site", with_range(list(map(truediv, rounds["two"], rounds["one"])))
+    yield "Writes pause for a switch, ms", with_range(found["switch_ms"])
+    yield "From the loss of a site until a write, with the command, ms", with_range(found["promotion_ms"])
+
+
 def _distance(results: Results) -> Rows:
     yield "Write", "Mean latency, ms"
     for name in "HSET", "put":
@@ -228,7 +237,7 @@ TABLES: dict[str, Callable[[Results], Rows]] = {
     table.__name__[1:]: table
     for table in (
         _redis, _grpc, _setup, _sizes, _resources, _latency, _grpc_latency, _apis, _leases, _commands, _queues, _etcd,
-        _scaling, _shards, _overhead, _pauses, _distance, _transfers,
+        _scaling, _shards, _overhead, _pauses, _sites, _distance, _transfers,
     )
 }  # fmt: skip
 

@@ -84,6 +84,11 @@ def test_failover_fails_no_write(tmp_path: Path) -> None:
     assert found["quiet_gap_ms"] > 0
 
 
+def test_sites_are_switched_and_promoted(tmp_path: Path) -> None:
+    found = results_of("sites", tmp_path, "--seconds", "0.2", "--keys", "100")
+    assert [len(found[name]) for name in ("switch_ms", "promotion_ms")] == [2, 1]
+
+
 def test_postgres_password_file_has_an_absolute_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -58,7 +58,8 @@ def full() -> bytes:
     """A scrape in which every metric has a sample."""
     requests = RequestMetrics()
     requests.observe("get", "OK", 0.001)
-    return NodeMetrics(lambda: figures(peer_round_trip_seconds={"node-2": 0.001}), [requests]).render()
+    node = status(role=FOLLOWER, leader="node-2", sites=[{"name": "west", "lag_s": None}])
+    return NodeMetrics(lambda: figures(node=node, peer_round_trip_seconds={"node-2": 0.001}), [requests]).render()
 
 
 def test_every_promised_metric_is_there_with_its_type_and_no_other() -> None:

@@ -44,6 +44,7 @@ from tests.framework.cluster import eventually
 from tests.shards import declarations
 from tests.shards.deployment import HIGH, LOW, Deployment, cluster_port
 from tests.shards.http_clients import REDIRECT
+from tests.sites.two_sites import ELECTIONS, kill, start
 
 pytestmark = pytest.mark.xdist_group("scopes")
 e2e = pytest.mark.e2e
@@ -357,6 +358,37 @@ def test_shard_commands_reach_all_shards(two):
 
 @e2e
 @pytest.mark.long
+@case_of(COMMANDS_ON_ALL, "site status", "site switch", "site promote", "site rejoin")
+def test_site_commands_cover_all_shards(tmp_path):
+    with Deployment(tmp_path, secure=True, settings={"raft": ELECTIONS}) as deployment:
+        shards = deployment.start(sites="ab", low=2, high=2)
+        first, second = ([shard.site(site)[0] for shard in shards] for site in "ab")
+        for site in "ba":
+            eventually(lambda site=site: deployment.attempt("site", "switch", site).exit_code == 0)
+            assert [shard.leader().site for shard in shards] == [site, site]
+        with deployment.client() as kv:
+            kv.put(LOW, "kept"), kv.put(HIGH, "kept")
+            eventually(lambda: [node.health()["keys"] for node in second] == [1, 1], what="the replication")
+            kill(second)
+            kv.put(LOW + "lost", ""), kv.put(HIGH + "lost", "")
+        kill(first)
+        start(second)
+        deployment.run("site", "promote", "b", "--yes")
+        reports = json.loads(deployment.run("site", "status", "--json"))["clusters"]
+        assert [report["sites"][1]["state"] for report in reports] == ["active", "active"]
+        with deployment.client() as kv:
+            assert {item.key.decode() for item in kv.scan()} == {LOW, HIGH}
+        assert second[0].get(HIGH.replace("{", "%7B").replace("}", "%7D"))[1]["value"] == "kept"
+        start(first)
+        deployment.run("site", "rejoin", "a", "--save", tmp_path / "lost.rdb", "--timeout", 60)
+        for name in "low", "high":
+            deployment.run("import", tmp_path / f"lost-{name}.rdb")
+        with deployment.redis() as client:
+            assert [client.exists(tag + "lost") for tag in (LOW, HIGH)] == [1, 1]
+
+
+@e2e
+@pytest.mark.long
 @case_of(COMMANDS_ON_ALL, "shard restore", "shard split run", "shard split finish")
 def test_shard_commands_that_start_clusters_reach_all_shards(deployment, tmp_path):
     def in_subprocess(*arguments: object) -> None:      # the nodes that it starts are its children
@@ -514,6 +546,7 @@ ACTIONS_ON_ONE = {      # the other fields, and the status
     "remove": ({"id": "node-9"}, Status.CHANGE_REFUSED),
     "update": ({"id": "node-9", "raft": UNUSED}, Status.CHANGE_REFUSED),
     "transfer": ({"to": "node-9"}, Status.CHANGE_REFUSED),
+    **dict.fromkeys(("site_switch", "site_promote", "site_rejoin"), ({"site": "west"}, Status.CHANGE_REFUSED)),
     "backup_saved": ({}, Status.OK),
     "backup_claim": ({"run": "nightly", "by": "test"}, Status.OK),
     "shard": ({"action": "undo"}, Status.CHANGE_REFUSED),

@@ -17,8 +17,7 @@ from tests.cli.in_process import run
 from tests.framework.clients import binary_client, cli_environment, redis_client
 from tests.framework.cluster import Cluster, eventually
 from tests.framework.security import add_user
-from tests.shards.deployment import HIGH, LOW, Deployment
-from tests.sites.two_sites import ELECTIONS, TwoSites, is_superseded, kill, replicate, sites_of, start, two_sites
+from tests.sites.two_sites import ELECTIONS, TwoSites, is_superseded, kill, replicate, start, two_sites
 from tests.storage.postgres.server import PASSWORD
 
 pytestmark = pytest.mark.e2e
@@ -147,30 +146,3 @@ def test_the_mirror_and_the_archive_follow_the_promoted_site(tmp_path, server):
         )  # fmt: skip
         assert result.exit_code == 0, result.output
         assert keys(restored.start()) == {"kept", "new"}
-
-
-def test_the_commands_cover_all_shards(tmp_path):
-    with Deployment(tmp_path, secure=True, settings={"raft": ELECTIONS}) as deployment:
-        shards = deployment.start(sites="ab", low=2, high=2)
-        first, second = ([shard.site(site)[0] for shard in shards] for site in "ab")
-        for site in "ba":
-            eventually(lambda site=site: deployment.attempt("site", "switch", site).exit_code == 0)
-            assert [shard.leader().site for shard in shards] == [site, site]
-        with deployment.client() as kv:
-            kv.put(LOW, "kept"), kv.put(HIGH, "kept")
-            eventually(lambda: [node.health()["keys"] for node in second] == [1, 1], what="the replication")
-            kill(second)
-            kv.put(LOW + "lost", ""), kv.put(HIGH + "lost", "")
-        kill(first)
-        start(second)
-        deployment.run("site", "promote", "b", "--yes")
-        assert [sites_of(node)["b"]["state"] for node in second] == ["active", "active"]
-        with deployment.client() as kv:
-            assert {item.key.decode() for item in kv.scan()} == {LOW, HIGH}
-        assert second[0].get(HIGH.replace("{", "%7B").replace("}", "%7D"))[1]["value"] == "kept"
-        start(first)
-        deployment.run("site", "rejoin", "a", "--save", tmp_path / "lost.rdb", "--timeout", 60)
-        for name in "low", "high":
-            deployment.run("import", tmp_path / f"lost-{name}.rdb")
-        with deployment.redis() as client:
-            assert [client.exists(tag + "lost") for tag in (LOW, HIGH)] == [1, 1]

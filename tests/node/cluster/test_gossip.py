@@ -42,6 +42,7 @@ class Sent:
 def gossip(sent: Sent, **options: Any) -> Gossip:
     """That of a follower in term 3."""
     raft = SimpleNamespace(peers=("node-2",), role=0, term=3, commit_index=9, applied_index=8, leader="node-2")
+    raft.is_superseded = False
     return Gossip(PARAMETERS, cast("Raft", raft), sent, HashChecker("node-1", timeout_ticks=300), list, **options)
 
 
