@@ -105,7 +105,6 @@ def test_network_partition_with_five_nodes(tmp_path: Path) -> None:
     check(chaos("network-partition", tmp_path, "--seed", "1", "--nodes", "5"), "network-partition")
 
 
-@pytest.mark.sample
 def test_two_sites(tmp_path: Path) -> None:
     check(chaos("two-sites", tmp_path, "--seed", "1"), "two-sites")
     assert (tmp_path / "lost.rdb").read_bytes().count(b"site-loss/") >= 40

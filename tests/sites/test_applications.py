@@ -47,7 +47,6 @@ def test_kubernetes_lists_again_and_forgets_the_lost_objects(tmp_path):
         eventually(lambda: cached() == {"first", "in-b", "in-a", "new"}, ignoring=ApiError, within_s=120)
 
 
-@pytest.mark.sample
 @pytest.mark.needs("npm")
 def test_bullmq_runs_each_job_once_across_a_switch_and_the_replicated_ones_after_a_promotion(tmp_path):
     with (

@@ -81,6 +81,7 @@ def test_a_site_that_is_cut_off_is_superseded_and_its_writes_are_saved(tmp_path)
         sites.cluster.wait_until_equal()
 
 
+@pytest.mark.long
 def test_the_most_advanced_log_continues_and_a_site_without_own_writes_returns_by_itself(tmp_path):
     with two_sites(tmp_path, secure=True) as sites:
         add_user(sites.cluster, "reader", read=["*"])
@@ -116,6 +117,7 @@ def test_redis_caches_are_flushed_and_watches_end(tmp_path):
             next(changes)
 
 
+@pytest.mark.long
 def test_the_mirror_and_the_archive_follow_the_promoted_site(tmp_path, server):
     def mirrored(node):
         return {key for (key,) in server.ask(f"SELECT key FROM site_{node.site}.kv")}
