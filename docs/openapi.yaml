@@ -340,7 +340,7 @@ paths:
         - {name: prefix, in: query, description: The folder, schema: {type: string}}
         - {name: numbered, in: query, description: Only keys with a digit after the prefix, schema: {type: boolean}}
         - {name: match, in: query, description: A Redis pattern for the whole key, schema: {type: string}}
-        - {name: type, in: query, schema: {enum: [string, list, hash, set, zset, stream]}}
+        - {name: type, in: query, schema: {enum: [string, list, hash, set, zset, stream, json]}}
         - {name: start, in: query, description: The previous part's next, schema: {type: string}}
         - name: limit
           in: query
@@ -377,7 +377,7 @@ paths:
     post:
       tags: [keys]
       operationId: element_edit
-      summary: Add, replace or remove one element of a Redis collection
+      summary: Add, replace or remove one element of a Redis collection, or a JSON document
       parameters:
         - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/Redirect"
@@ -391,7 +391,7 @@ paths:
               minProperties: 2
               additionalProperties: false
               properties:
-                type: {enum: [list, hash, set, zset, stream]}
+                type: {enum: [list, hash, set, zset, stream, json]}
                 remove: {type: object, description: An element as GET has listed it}
                 add: {type: object, description: The new element}
       responses:
@@ -1479,8 +1479,8 @@ components:
       type: object
       description: >-
         value; or value_base64 if the value is not valid UTF-8, or exceeds 16 MiB and has control characters other than
-        \b, \t, \n, \f and \r; or type if the key is not a string
-      oneOf:
+        \b, \t, \n, \f and \r; and type if the key is not a string. A collection has no value
+      anyOf:
         - {required: [value]}
         - {required: [value_base64]}
         - {required: [type]}
@@ -1489,7 +1489,7 @@ components:
         value: {type: string}
         value_base64: {$ref: "#/components/schemas/Base64"}
     KeyType:
-      enum: [list, hash, set, zset, stream]
+      enum: [list, hash, set, zset, stream, json]
     Element:
       type: object
       description: >-

@@ -123,7 +123,7 @@ provide_program() {
 # provide_in_cache PROGRAM: install a program that is not a system package.
 provide_in_cache() {
     case $1 in
-        actionlint | coredns | rclone) provide_program "$1" "$1" ;;
+        actionlint | coredns | kvrocks | rclone) provide_program "$1" "$1" ;;
         cnitool) provide_program cnitool cni-plugins ;;
         etcd | etcdctl | etcdutl) provide_etcd ;;
         helm) provide_program helm kubernetes-helm=4 ;;

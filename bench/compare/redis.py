@@ -53,7 +53,7 @@ class Redis:
         }
         flags = [part for name, value in options.items() for part in (f"--{name}", value)]
         self._servers.start(name, [self._program, *flags, *arguments])
-        self._servers.until(lambda: _responds(port), within_s=LOAD_TIMEOUT_S)
+        self._servers.until(lambda: responds(port), within_s=LOAD_TIMEOUT_S)
 
     @property
     def port(self) -> int:
@@ -101,7 +101,7 @@ class ReplicatedRedis(Redis):
         return resp.fill_and_run(self._port, self._servers, load, data, seconds, waits=True)
 
 
-def _responds(port: int) -> bool:
+def responds(port: int) -> bool:
     return _ask(port, b"PING\r\n", 5) == b"+PONG"
 
 

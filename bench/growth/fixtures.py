@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -55,6 +56,11 @@ def _lease(lease_id: int, size: int) -> Iterator[Step]:
         yield Step("etcd", "KV/Txn", (), {"success": [{"request_put": put} for put in puts]})
 
 
+def _document(key: str, size: int) -> Iterator[Step]:
+    fields = {"array": list(range(size)), "object": {}, "number": 0, "string": "", "boolean": True}
+    yield Step("redis", "JSON.SET", [key, "$", json.dumps(fields)], {})
+
+
 def _store(prefix: str, size: int) -> Iterator[Step]:
     """Yield strings, every other one with a TTL, and leases."""
     put = f"redis.call('SET', k .. m, m) if i % 2 == 0 then redis.call('EXPIRE', k .. m, {TTL_S}) end"
@@ -68,6 +74,7 @@ _ADD_FIELD = "redis.call('HSET', k, m, i)"
 FIXTURES: Mapping[str, Fixture] = {
     "value": Fixture(Axis.VALUE, value=lambda size: b"v" * size),
     "string": Fixture(Axis.VALUE, _once("SET KEY VALUE")),
+    "document": Fixture(Axis.COLLECTION, _document),
     "long_element": Fixture(Axis.VALUE, _once("RPUSH KEY a VALUE z")),
     "long_field": Fixture(Axis.VALUE, _once("HSET KEY a 1 long VALUE z 1")),
     "long_entry": Fixture(Axis.VALUE, _once("XADD KEY 1-0 f a ; XADD KEY 2-0 f VALUE ; XADD KEY 3-0 f z")),

@@ -208,6 +208,17 @@ _LINEAR = """
     DUMP {hash} => RESTORE key 0 {reply} REPLACE
     SELECT 4 ; EVAL 'for i = 1, ARGV[1] do redis.call("SET", ARGV[1] .. i, i) end' 0 {n} => FLUSHDB ; SELECT 0
 """
+# Redis calls these linear in the size of the key if the path can have several matches.
+_DOCUMENTS = """
+    JSON.GET {document} ; JSON.MGET {document} $.*
+    JSON.SET {document} $.number {i} ; JSON.MSET {document} $.number 1 ; JSON.MERGE {document} $.number 2
+    JSON.NUMINCRBY {document} $.* 1 ; JSON.NUMMULTBY {document} $.* 1 ; JSON.CLEAR {document} $.number
+    JSON.TOGGLE {document} $.* ; JSON.STRAPPEND {document} $.* '"x"' ; JSON.STRLEN {document} $.*
+    JSON.TYPE {document} $.* ; JSON.OBJKEYS {document} $.* ; JSON.OBJLEN {document} $.* ; JSON.ARRLEN {document} $.*
+    JSON.ARRAPPEND {document} $.* 1 2 ; JSON.DEL {document} $.*[-1] ; JSON.FORGET {document} $.*[-1]
+    JSON.ARRINSERT {document} $.* 0 1 2 ; JSON.ARRPOP {document} $.* 0 ; JSON.ARRTRIM {document} $.* 1 -1
+    JSON.ARRINDEX {document} $.* -1 ; JSON.RESP {document} ; JSON.DEBUG MEMORY {document}
+"""
 _LINEARITHMIC = """
     SORT {list} ALPHA LIMIT 0 10 ; SORT_RO {set} ALPHA LIMIT 0 10
     ZUNION 2 {zset} {lex}
@@ -227,6 +238,7 @@ CASES = [
     ),
     *redis_cases(Growth.LOGARITHMIC, _LOGARITHMIC),
     *redis_cases(Growth.LINEAR, _LINEAR),
+    *redis_cases(Growth.LINEAR, _DOCUMENTS),
     *redis_cases(Growth.LINEARITHMIC, _LINEARITHMIC),
     *redis_cases(Growth.LINEAR, _LINEAR_IN_STORE, is_on_store=True),
 ]

@@ -33,6 +33,7 @@ BENCHMARKS = {
     "encryption": "cluster.encryption --seconds 5 --rounds 5",
     "failover": "cluster.failover --rounds 10",
     "sites": "cluster.sites",
+    "documents": "cluster.documents --kvrocks kvrocks",
     "backup": "cluster.backup --rounds 1",
     "import": "cluster.redis_import --rounds 1 --only replica --valkey {valkey}",
 }

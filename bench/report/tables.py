@@ -217,6 +217,13 @@ def _sites(results: Results) -> Rows:
     yield "From the loss of a site until a write, with the command, ms", with_range(found["promotion_ms"])
 
 
+def _documents(results: Results) -> Rows:
+    times = results["documents"]["times"]
+    yield "CPU time per command, µs", *times["fastkv, 1 kB"]
+    for name, row in times.items():
+        yield name, *map(median, row.values())
+
+
 def _distance(results: Results) -> Rows:
     yield "Write", "Mean latency, ms"
     for name in "HSET", "put":
@@ -237,7 +244,7 @@ TABLES: dict[str, Callable[[Results], Rows]] = {
     table.__name__[1:]: table
     for table in (
         _redis, _grpc, _setup, _sizes, _resources, _latency, _grpc_latency, _apis, _leases, _commands, _queues, _etcd,
-        _scaling, _shards, _overhead, _pauses, _sites, _distance, _transfers,
+        _scaling, _shards, _overhead, _pauses, _sites, _documents, _distance, _transfers,
     )
 }  # fmt: skip
 

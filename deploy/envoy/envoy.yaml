@@ -26,6 +26,10 @@ static_resources:
                   eval_ro, evalsha_ro, exists, expiretime, fcall, fcall_ro, hgetdel, hgetex, hsetex, lcs, lmpop,
                   memory, move, msetex, pexpiretime, restore-asking, scan, select, sintercard, spublish, xackdel,
                   xdelex, xgroup, xinfo, xread, xreadgroup, xsetid, zintercard, zmpop,
+                  json.arrappend, json.arrindex, json.arrinsert, json.arrlen, json.arrpop, json.arrtrim, json.clear,
+                  json.debug, json.del, json.forget, json.get, json.merge, json.mget, json.mset, json.numincrby,
+                  json.nummultby, json.objkeys, json.objlen, json.resp, json.set, json.strappend, json.strlen,
+                  json.toggle, json.type,
                 ]
   clusters:
     - name: fastkv

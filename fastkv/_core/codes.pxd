@@ -148,6 +148,7 @@ cpdef enum KeyType:
     TYPE_SET = 3
     TYPE_SORTED_SET = 4
     TYPE_STREAM = 5
+    TYPE_JSON = 6          # not a collection: its value is the text, which clients receive
 
 cpdef enum LeaseOp:
     GRANT = 1
@@ -250,4 +251,5 @@ cpdef enum:
     LARGE_KEY_MIN_VERSION = 11            # keys and range ends longer than OLD_KEY_BYTES
     LARGE_VALUE_MIN_VERSION = 11          # values longer than SMALLER_VALUE_BYTES
     SITES_MIN_VERSION = 11                # sites, RELAY, and lease IDs that follow the revision's block
+    JSON_MIN_VERSION = 11                 # TYPE_JSON
     MANY_LEASES_MIN_VERSION = 11          # the number of leases follows `RequestLimits`

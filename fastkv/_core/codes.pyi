@@ -64,6 +64,7 @@ SHARDS_MIN_VERSION: int
 LARGE_KEY_MIN_VERSION: int
 LARGE_VALUE_MIN_VERSION: int
 SITES_MIN_VERSION: int
+JSON_MIN_VERSION: int
 MANY_LEASES_MIN_VERSION: int
 
 class Opcode(IntEnum):
@@ -206,6 +207,7 @@ class KeyType(IntEnum):
     TYPE_SET = 3
     TYPE_SORTED_SET = 4
     TYPE_STREAM = 5
+    TYPE_JSON = 6
 
 class LeaseOp(IntEnum):
     GRANT = 1

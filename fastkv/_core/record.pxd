@@ -2,11 +2,11 @@
 #
 #   u64 mod revision | u64 create revision | u56 version | u8 KeyType | u64 lease | value
 #
-# The value of any type but STRING is private to the server: clients receive only the header of such a record.
+# The value of a collection is private to the server: clients receive only the header of such a record.
 
 from libc.stdint cimport uint8_t, uint64_t
 
-from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.internal_key cimport Key
 
@@ -25,6 +25,10 @@ cdef inline uint64_t record_create_revision(const uint8_t* record) noexcept nogi
 
 cdef inline uint8_t record_type(const uint8_t* record) noexcept nogil:
     return record[23]
+
+
+cdef inline bint is_collection(uint8_t key_type) noexcept nogil:
+    return key_type != KeyType.TYPE_STRING and key_type != KeyType.TYPE_JSON
 
 
 cdef inline uint64_t record_version(const uint8_t* record) noexcept nogil:
@@ -52,4 +56,5 @@ cdef inline void store_record_header(
 
 cdef inline Py_ssize_t visible_bytes(const uint8_t* record, Py_ssize_t nbytes) noexcept nogil:
     """Return how many bytes of a record clients receive. `nbytes` may be 0."""
-    return <Py_ssize_t>RECORD_HEADER_BYTES if nbytes > RECORD_HEADER_BYTES and record_type(record) else nbytes
+    cdef bint is_private = nbytes > RECORD_HEADER_BYTES and is_collection(record_type(record))
+    return <Py_ssize_t>RECORD_HEADER_BYTES if is_private else nbytes

@@ -17,6 +17,7 @@ SERVER_PACKAGES = {
     "lupa": "lupa",
     "orjson": "orjson",
     "prometheus_client": "prometheus-client",
+    "re2": "google-re2",
     "uvloop": "uvloop",
 }
 """Maps each module that the server requires to its distribution name."""

@@ -10,6 +10,7 @@ import click
 
 from fastkv.cli.output import as_fields, escape_bytes, on_terminal
 from fastkv.client import Client, Item, SyncScan
+from fastkv.codec.items import TYPES_WITH_VALUES
 from fastkv.support.json_codec import dumps
 
 
@@ -68,7 +69,7 @@ def print_items(scan: SyncScan, ttls: TtlLookup | None, *, as_json: bool) -> Non
 
 
 def _line(item: Item) -> str:
-    if item.type != "string":
+    if item.type not in TYPES_WITH_VALUES:
         return escape_bytes(item.key) + click.style(f"\t({item.type})", dim=True)
     return escape_bytes(item.key) if item.value is None else f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}"
 

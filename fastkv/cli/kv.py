@@ -25,6 +25,7 @@ from fastkv.cli.raw_args import RawArgsCommand, read_all, value_bytes
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import Item
 from fastkv.client.results import ConsistencyName
+from fastkv.codec.items import TYPES_WITH_VALUES
 from fastkv.errors import WrongType
 from fastkv.wire.counter import HIGH, LOW
 
@@ -68,7 +69,7 @@ def get(
         raise click.UsageError("--raw and --json are mutually exclusive")
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         item = kv.get(argument_bytes(key), consistency=consistency, revision=revision)
-        if item.type != "string":
+        if item.type not in TYPES_WITH_VALUES:
             raise WrongType(not_a_string(item))
         fields = item_fields(item, TtlLookup(kv) if revision is None else None) if as_json else {}
     if item.value is None:
@@ -110,7 +111,7 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
             click.echo(not_a_string(item), err=True)
         else:
             click.echo(f"key not found: {escape_bytes(item.key)}", err=True)
-    if any(item.type != "string" for item in items):
+    if any(item.type not in TYPES_WITH_VALUES for item in items):
         sys.exit(Exit.FAILED)
     sys.exit(Exit.DONE if all(item.exists for item in items) else Exit.NOT_FOUND)
 

@@ -20,7 +20,7 @@ Duration = float | timedelta
 ConsistencyName = Literal["linearizable", "lease", "stale"]
 """The consistency level of a read; see `AsyncClient.get`."""
 
-TypeName = Literal["string", "list", "hash", "set", "zset", "stream", "unknown"]
+TypeName = Literal["string", "list", "hash", "set", "zset", "stream", "json", "unknown"]
 """The type of a key, as Redis names it. `unknown` is a type of a later release."""
 
 

@@ -191,6 +191,7 @@ class KeyType(_Code):
     TYPE_SET = 3
     TYPE_SORTED_SET = 4
     TYPE_STREAM = 5
+    TYPE_JSON = 6
 
 
 class LeaseOp(_Code):

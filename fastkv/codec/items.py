@@ -12,7 +12,9 @@ _Item = TypeVar("_Item")
 
 VERSION_BITS = 56
 """The rest of a record's version field is the key's type."""
-TYPE_NAMES = ("string", "list", "hash", "set", "zset", "stream")
+TYPE_NAMES = ("string", "list", "hash", "set", "zset", "stream", "json")
+TYPES_WITH_VALUES = ("string", "json")
+"""Clients receive no value of the others, which are collections."""
 
 PAGE = struct.Struct("<QIHxx")
 """Revision, number of items, cursor length. The cursor and the items follow."""
@@ -50,7 +52,7 @@ class ItemFactory(Generic[_Item]):
         lease_id, deadline_ms = (0, lease ^ TTL_FLAG) if lease & TTL_FLAG else (lease, 0)
         key_type, version = divmod(version, 1 << VERSION_BITS)
         name = TYPE_NAMES[key_type] if key_type < len(TYPE_NAMES) else "unknown"
-        value = None if key_type else value
+        value = value if name in TYPES_WITH_VALUES else None
         return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms, type=name)
 
     def from_record(self, key: bytes, record: bytes) -> _Item:

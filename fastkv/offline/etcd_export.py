@@ -24,6 +24,7 @@ import lmdb
 from fastkv._core.codes import PRIVATE_DB
 from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.state.leases import Leases
+from fastkv.codec.items import TYPE_NAMES, TYPES_WITH_VALUES
 from fastkv.codec.record import TTL_FLAG, Record, decode_record
 from fastkv.errors import BackupExists, NoSpace, RestoreRefused, StorageError
 from fastkv.kv.auth import AuthDocument
@@ -133,7 +134,7 @@ class _Export:
             if not done % _PROGRESS_KEYS:
                 progress(done, self._backup.keys)
             (db, key), record = split_key(internal), decode_record(encoded)
-            if db or record.key_type:
+            if db or TYPE_NAMES[record.key_type] not in TYPES_WITH_VALUES:
                 self.omitted["keys in other databases than 0" if db else "Redis collections"] += 1
             elif (lease := self._lease_of(record)) is None:
                 self._expired += 1

@@ -21,7 +21,7 @@ from fastkv.wire.transactions import has_succeeded, locate_results
 from fastkv.wire.watches import Lease as Lease
 from fastkv.wire.watches import decode_leases_at, lease_count_of
 
-TYPE_NAMES: Final = ("string", "list", "hash", "set", "zset", "stream")
+TYPE_NAMES: Final = ("string", "list", "hash", "set", "zset", "stream", "json")
 """The name of each `KeyType`, as in Redis."""
 
 _OK: Final = int(Status.OK)
@@ -61,6 +61,11 @@ class Record:
     """The key's own deadline in Unix milliseconds of cluster time, or 0."""
     type: int = 0
     """A `KeyType`; 0 for a string."""
+
+    @property
+    def has_value(self) -> bool:
+        """Whether it is a string or a JSON document, and not a collection."""
+        return not self.type or TYPE_NAMES[self.type] == "json"
 
 
 @dataclass(slots=True)

@@ -89,8 +89,9 @@ def test_a_known_cost_fails_unless_that_is_allowed() -> None:
 
 
 def test_cases_are_selected_by_whole_words(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--list", "strlen", "KV/Compact"]) == 0
-    assert capsys.readouterr().out.splitlines() == ["O(N)       etcd KV/Put ; KV/Compact", "O(1)       STRLEN {string}"]
+    assert main(["--list", "getbit", "KV/Compact"]) == 0
+    listed = capsys.readouterr().out.splitlines()
+    assert listed == ["O(N)       etcd KV/Put ; KV/Compact", "O(1)       GETBIT {string} 99999"]
 
 
 @pytest.mark.long

@@ -112,7 +112,7 @@ OWN_REQUESTS = {
 }  # fmt: skip
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")       # as `secure`: a worker may return to this module
 def node(secure):
     """Return a follower, with a user for each role."""
     for name, grants in ROLES.items():

@@ -71,6 +71,8 @@ def _elements(call: Any, kind: bytes, key: bytes) -> Any:
     match kind:
         case b"string":
             return call("GET", key)
+        case b"ReJSON-RL":
+            return call("JSON.GET", key)
         case b"list":
             return call("LRANGE", key, 0, -1)
         case b"set":

@@ -8,6 +8,8 @@ import struct
 from functools import cache
 from io import BytesIO
 
+import orjson
+
 from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.replies import CallbackSink, Outbox
@@ -26,6 +28,8 @@ from fastkv.import_export.follow.translator import Translator
 from fastkv.import_export.formats.rdb import read_rdb
 from fastkv.import_export.records import BadImportError
 from fastkv.import_export.redis.sync_stream import SyncStream
+from fastkv.rdb.documents import cbor_as_json
+from fastkv.rdb.values import INVALID_DATA
 from fastkv.service.principal import Caller
 from fastkv.storage.history_segment import decode_segment, encode_header
 from fastkv.wire import commands, watches
@@ -37,13 +41,14 @@ from tests.fuzz.target import Decoder
 from tests.reference.effects import decode_effects
 
 STATE = [*SMALL_VALUES, "pfadd hyperloglog a b", "geoadd geo 1 1 a 1.1 1 b", "hexpire table 9 fields 1 g"]
+STATE += ['json.set json $ {"a":[1,2.5,"x",true,null],"b":{"a":{}}}']
 LIBRARY = b"#!lua name=a\nredis.register_function{function_name='f', callback=function() end, flags={'no-writes'}}"
 EXTREMES = {b"^": 2**63 - 1, b"_": -(2**63), b"&": 2**64 - 1, b"%": 2**31, b"!": -1, b"?": 1e308}
 """Abbreviations for numbers that mutations rarely produce."""
 SEPARATOR = b"|||"
 READS = {
     b"list": "lrange k 0 -1", b"hash": "hgetall k", b"set": "smembers k", b"zset": "zrange k 0 -1 withscores",
-    b"stream": "xinfo stream k full",
+    b"stream": "xinfo stream k full", b"ReJSON-RL": "json.resp k",
 }  # fmt: skip
 
 
@@ -90,7 +95,7 @@ def usages() -> list[bytes]:
     found += [b"geosearch geo fromlonlat 1 1 bybox 99 1 km count 1", b"xgroup setid stream g 1 entriesread 1"]
     for command in COMMANDS.values():
         key = {"sorted-set": "zset", "generic": "list", "bitmap": "string"}.get(command.group, command.group)
-        names = {"key": key, "source": key, "group": "g", "field": "g", "member": "a", "unit": "km"}
+        names = {"key": key, "source": key, "group": "g", "field": "g", "member": "a", "unit": "km", "path": "$..a"}
         usage = re.sub(r" ?\| ?[^] ]*|…|\.$", "", command.usage.partition(": ")[0])
         for kept in ["", *re.findall(r"\[[^]]*]", usage)]:
             line = re.sub(r"\[[^]]*]|]", "", usage.replace(kept, kept[1:-1]))
@@ -102,6 +107,15 @@ def merge_sketch(data: bytes) -> None:
     engine = new_engine(["set", "k", data])
     for command in ("pfcount k", "pfadd k a", "pfmerge other k"):
         call(engine, command)
+
+
+def set_document(data: bytes) -> None:
+    """Store a document. One that is accepted must read as orjson writes it."""
+    engine = new_engine()
+    call(engine, "json.set", "k", "$", data)
+    text = call(engine, "json.get k")
+    assert text.count(b"[") + text.count(b"{") > 250 or text == orjson.dumps(orjson.loads(text))    # its depth limit
+    call(engine, "json.get k indent - $..*")
 
 
 def lua(script: str, *seeds: bytes) -> Decoder:
@@ -265,6 +279,16 @@ DECODERS = {
     ),
     "struct": lua("return struct.pack(a, struct.unpack(a, b, b:byte()))", b">!4bi3<Hdxsc2\n\1" + bytes(40)),
     "lua pattern": lua("return {b:gsub(a, '%1'), b:gmatch(a)(), b:find(a)}", b"(%a+)%b()[^x-z]-%f[%d].?%1$\nab(c)d1ab"),
+    "json": Decoder(set_document, [rb'{"a": [-1.5e3, true, null], "\n\ud83d\ude00": {}, "a": 0.10}'], (ErrorReply,)),
+    "json path": Decoder(
+        lambda data: call(shared_engine(*STATE), "json.get", "json", data),
+        [b"$..a[0,-1]", b"b['a']", b"$.*[1:4:2]", b"""$.a[?(@ >= 2.5 || !(@ =~ "^x" && $.b.a != null))]"""],
+        (ErrorReply,),
+    ),
+    "cbor": Decoder(
+        lambda data: list(cbor_as_json(data)), [bytes.fromhex("a2 6162 83 01 20 f93c00 6161 d84d 44 0100feff")],
+        INVALID_DATA,
+    ),
     "restore": Decoder(restore, values, (ErrorReply,)),
     "function restore": Decoder(
         lambda data: call(new_engine(), "function", "restore", payload(data)), [b"\xf5" + string(LIBRARY)],

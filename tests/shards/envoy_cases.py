@@ -26,6 +26,7 @@ redis.call('sadd', tag .. 'set', 'm')
 redis.call('zadd', tag .. 'zset', 1, 'm')
 redis.call('geoadd', tag .. 'geo', 10, 50, 'm', 11, 50, 'n')
 redis.call('pfadd', tag .. 'hll', 'm')
+redis.call('json.set', tag .. 'json', '$', '{"a":[1,2],"b":true,"n":1,"s":"x"}')
 redis.call('xadd', tag .. 'stream', '1-1', 'f', 1)
 redis.call('xadd', tag .. 'stream', '2-1', 'f', 2)
 redis.call('xgroup', 'create', tag .. 'stream', 'g', 0)
@@ -35,12 +36,12 @@ return 1
 COLLECT = """
 local readers = {
     string = {'get'}, hash = {'hgetall'}, list = {'lrange', 0, -1}, set = {'smembers'},
-    zset = {'zrange', 0, -1, 'withscores'}, stream = {'xrange', '-', '+'},
+    zset = {'zrange', 0, -1, 'withscores'}, stream = {'xrange', '-', '+'}, ['ReJSON-RL'] = {'json.get'},
 }
 local found = {}
 for db = 0, 1 do
     redis.call('select', db)
-    for name in string.gmatch('string number hash list set zset geo hll stream new count', '%a+') do
+    for name in string.gmatch('string number hash list set zset geo hll stream json new count', '%a+') do
         local key = KEYS[1] .. name
         local reader = readers[redis.call('type', key).ok]
         if reader then
@@ -103,6 +104,13 @@ xadd @stream 3-1 f 3; xtrim @stream maxlen 1; xdel @stream 1-1; xdelex @stream i
 xsetid @stream 9-1; xlen @stream; xrange @stream - +; xrevrange @stream + -; xread streams @stream 0
 xgroup create @stream h 0; xreadgroup group g c streams @stream >; xack @stream g 1-1; xpending @stream g
 xclaim @stream g d 0 1-1; xautoclaim @stream g d 0 0; xinfo groups @stream
+
+json.set @json $.n 2; json.get @json $.a; json.mget @json @new $.n; json.mset @json $.n 2 @new $ 1; json.del @json $.a
+json.forget @json $.a; json.merge @json $.n 2; json.type @json; json.clear @json $.a; json.toggle @json $.b
+json.numincrby @json $.n 2; json.nummultby @json $.n 2; json.strappend @json $.s '"y"'; json.strlen @json $.s
+json.objkeys @json; json.objlen @json; json.arrappend @json $.a 3; json.arrindex @json $.a 2; json.arrlen @json $.a
+json.arrinsert @json $.a 0 3; json.arrpop @json $.a; json.arrtrim @json $.a 0 0; json.resp @json
+json.debug memory @json
 
 eval "{SCRIPT}" 1 @string; eval_ro "{SCRIPT}" 1 @string; evalsha {SHA} 1 @string; evalsha_ro {SHA} 1 @string
 eval "redis.call('select', 1) return redis.call('incr', KEYS[1])" 1 @new

@@ -79,6 +79,7 @@ def test_both_sides_keep_all_kinds_of_data_and_return_the_space(deployment):
             client.hset(tag, mapping={"brief": 1, "lasting": 1})
             client.hexpire(tag, 4, "brief")
             client.expireat(tag, 4_000_000_000)
+            client.json().set(f"{tag}document", "$", {"b": 1.0, "a": [tag]})
     standby.start()
     deployment.finish(standby)
     deployment.wait_until_serving(source, standby)
@@ -92,7 +93,8 @@ def test_both_sides_keep_all_kinds_of_data_and_return_the_space(deployment):
         with redis_client(node, db=3) as client:
             eventually(lambda tag=tag: client.hkeys(tag) == [b"lasting"])
             assert (client.expiretime(tag), client.xpending(f"{tag}stream", "group")["pending"]) == (4_000_000_000, 1)
-            assert (client.fcall("one", 0), client.dbsize()) == (1, 202)
+            assert (client.fcall("one", 0), client.dbsize()) == (1, 203)
+            assert client.json().get(f"{tag}document") == {"b": 1.0, "a": [tag]}
         assert "1.0 GiB" in deployment.run("quota", "list", "--endpoints", node.endpoint)
 
 

@@ -6,7 +6,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u16, read_u32, read_u64
-from fastkv._core.record cimport record_type
+from fastkv._core.record cimport is_collection, record_type
 
 cdef extern from "Python.h":
     bint Py_UNICODE_ISPRINTABLE(Py_UCS4 character)
@@ -111,7 +111,7 @@ def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
             raise ValueError(f"scan page is truncated in item {number + 1}")
         put_escaped(out, at, key_len)
         read_span(&cursor, value_len, &at)
-        if not keys_only and not record_type(record):
+        if not keys_only and not is_collection(record_type(record)):
             out.put_u8(ord("\t"))
             put_escaped(out, at, value_len)
         out.put_u8(ord("\n"))

@@ -14,7 +14,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
 from fastkv._core.lease_field cimport TTL_FLAG
-from fastkv._core.record cimport VERSION_BITS
+from fastkv._core.record cimport is_collection, VERSION_BITS
 
 cdef extern from "Python.h":
     object PyType_GenericAlloc(type cls, Py_ssize_t nitems)
@@ -30,7 +30,7 @@ FIELDS = (
     "key", "value", "revision", "version", "create_revision", "lease", "deadline_ms", "applied_index", "age_ms",
     "replaced_at", "type",
 )
-cdef tuple TYPE_NAMES = ("string", "list", "hash", "set", "zset", "stream") + ("unknown",) * 250    # by KeyType
+cdef tuple TYPE_NAMES = ("string", "list", "hash", "set", "zset", "stream", "json") + ("unknown",) * 249    # by KeyType
 
 
 cdef inline int set_slot(object slot, object item, object value) except -1:
@@ -60,7 +60,7 @@ cdef class ItemFactory:
         cdef tuple slots = self.slots
         cdef uint8_t key_type = <uint8_t>(version >> VERSION_BITS)
         set_slot(slots[0], item, key)
-        set_slot(slots[1], item, None if key_type else value)
+        set_slot(slots[1], item, None if is_collection(key_type) else value)
         set_slot(slots[2], item, mod)
         set_slot(slots[3], item, version & ((<uint64_t>1 << VERSION_BITS) - 1))
         set_slot(slots[4], item, create)

@@ -10,7 +10,7 @@ from libc.string cimport memcpy
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_left, read_span, read_u8
 from fastkv._core.grpc.call cimport Endpoint
-from fastkv._core.record cimport record_create_revision, record_lease, record_mod_revision, record_type, record_version
+from fastkv._core.record cimport is_collection, record_create_revision, record_lease, record_mod_revision, record_type, record_version
 
 
 cdef enum:
@@ -203,7 +203,8 @@ cdef inline KeyValue key_value_of_parts(
     """Describe a key for etcd's clients, which see neither a key's own TTL nor a value that is not a string."""
     cdef uint64_t lease = record_lease(header)
     return KeyValue(
-        key, key_bytes, value, 0 if record_type(header) else value_bytes, record_create_revision(header),
+        key, key_bytes, value, 0 if is_collection(record_type(header)) else value_bytes,
+        record_create_revision(header),
         record_mod_revision(header), record_version(header), 0 if lease >> 63 else lease)
 
 

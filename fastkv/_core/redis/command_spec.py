@@ -19,7 +19,7 @@ FLAGS = (
 """In the order of Redis."""
 CATEGORIES = (
     "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo", "stream",
-    "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting",
+    "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting", "json",
 )  # fmt: skip
 """In the order of Redis."""
 REQUEST_POLICIES = ("all_nodes", "all_shards", "multi_shard", "special")

@@ -4,11 +4,14 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, OLD_KEY_BYTES, OLD_VALUE_BYTES, Status
+from fastkv._core.codes cimport (
+    JSON_MIN_VERSION, KeyType, LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, OLD_KEY_BYTES, OLD_VALUE_BYTES, Status,
+)
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, version_value_bytes
 from fastkv._core.operations cimport KeyAccess
+from fastkv._core.record cimport is_collection
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.changes cimport Change, PARTIAL
 from fastkv._core.redis.connection.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
@@ -143,7 +146,11 @@ cdef int check_declared_slots(Context c, Command command, Arguments arguments) e
 
 
 cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:
-    if not key_type:
+    if key_type == KeyType.TYPE_JSON and c.workspace.limits.version < JSON_MIN_VERSION:
+        raise Abort(
+            b"ERR JSON is not supported until all nodes of the cluster are upgraded; nothing was changed",
+            Status.UNSUPPORTED)
+    if not is_collection(key_type):
         return c.check_length(data.nbytes)
     if not c.has_collections:
         raise Abort(

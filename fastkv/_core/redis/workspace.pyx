@@ -268,7 +268,7 @@ cdef class Workspace(Pages):
 
     cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1:
         invariant(0 < key.nbytes < KEY_BUFFER_BYTES and not is_private(key.at, key.nbytes), "invalid key in a change")
-        invariant(key_type <= KeyType.TYPE_STREAM, "unknown type in a change")
+        invariant(key_type <= KeyType.TYPE_JSON, "unknown type in a change")
         invariant(not lease or lease & TTL_FLAG or self.table.leases.find(lease) != NULL, "unknown lease in a change")
         cdef Change* change = new_change(
             DELETED if data.at == NULL else EDITED if edited else WRITTEN, key, data, empty())

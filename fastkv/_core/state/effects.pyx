@@ -125,7 +125,7 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
     slots.clear()
     while cursor_left(&cursor):
         prefetch(cursor.at + PREFETCHED_BYTES)
-        if not read_effect(&cursor, &effect) or effect.key_type > KeyType.TYPE_STREAM:
+        if not read_effect(&cursor, &effect) or effect.key_type > KeyType.TYPE_JSON:
             return False
         if effect.lease and not effect.lease & TTL_FLAG and keys.leases.find(effect.lease) == NULL:
             return False

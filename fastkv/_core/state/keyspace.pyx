@@ -26,7 +26,7 @@ from fastkv._core.lease_field cimport ABSOLUTE_FLAG, TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory
 from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation, Operation
 from fastkv._core.record cimport (
-    record_create_revision, record_lease, record_mod_revision, record_type, record_value, record_version,
+    is_collection, record_create_revision, record_lease, record_mod_revision, record_type, record_value, record_version,
     store_record_header, visible_bytes,
 )
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY
@@ -359,7 +359,8 @@ cdef class Keyspace:
                 result.status = Status.PRECONDITION_FAILED
                 result.revision = current
                 return 0
-        if operation.access & KeyAccess.READS and old.record != NULL and record_type(old.record):
+        if operation.access & KeyAccess.READS and old.record != NULL and record_type(old.record) and (
+                is_collection(record_type(old.record)) or operation.access & KeyAccess.KEEPS_LEASE):    # INCR or APPEND
             result.status = Status.WRONG_TYPE
             return 0
         change.mutation = Mutation.KEEP
@@ -487,7 +488,7 @@ cdef class Keyspace:
         # Copy the old record into the history first, because it may be overwritten in place. Only a rollback would
         # read a collection's head there, and effects are never rolled back.
         cdef Py_ssize_t prev_bytes = visible_bytes(old.record, old.nbytes) if self.applying_effects else old.nbytes
-        cdef Py_ssize_t copied_bytes = <Py_ssize_t>RECORD_HEADER_BYTES if key_type else nbytes
+        cdef Py_ssize_t copied_bytes = <Py_ssize_t>RECORD_HEADER_BYTES if is_collection(key_type) else nbytes
         history_copy = self.history.add(
             Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, prev_bytes, copied_bytes, omitted)
         if old.slot == NULL:

@@ -1,4 +1,4 @@
-"""`POST /elements/{key}`: adds, replaces or removes one element of a Redis collection, for the console.
+"""`POST /elements/{key}`: adds, replaces or removes one element of a Redis collection, or a document, for the console.
 
 The condition is on the element and not on the key's revision, which changes too often in a busy collection.
 """
@@ -25,12 +25,17 @@ FIELDS: dict[str, dict[str, tuple[str, ...]]] = {
     "set": {"remove": ("member",), "add": ("member",)},
     "zset": {"remove": ("member", "score"), "add": ("member", "score")},
     "stream": {"remove": ("id",), "add": ("field", "value")},
+    "json": {"remove": ("value",), "add": ("value",)},
 }
 
 SCRIPT = b"""
 local key, call, kind, removes, old, old_value, adds, new, new_value = KEYS[1], redis.call, unpack(ARGV)
 removes, adds = removes == '1', adds == '1'
 local stored = call('TYPE', key).ok
+if kind == 'json' and (stored == 'ReJSON-RL' or stored == 'none') then
+    if (call('JSON.GET', key) or '') ~= old then return {err = 'CONFLICT the document has changed'} end
+    return adds and call('JSON.SET', key, '$', new) or call('DEL', key)
+end
 if stored ~= kind then return {err = stored == 'none' and 'ERR no such key' or 'WRONGTYPE'} end
 
 local function find(name)

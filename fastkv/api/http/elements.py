@@ -22,6 +22,7 @@ from fastkv.api.http.params import Params, excerpt, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
 from fastkv.model.shard_map import slot_of
+from fastkv.rdb.documents import TYPE_NAME as JSON_TYPE
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.results import Failure
 from fastkv.wire.resp import parse_reply
@@ -127,10 +128,11 @@ class _PageRead:
         key_type = parse_reply(replies[0]).decode()
         if key_type == "none":
             raise key_not_found(self.key)
-        if key_type not in (*self.types, "string") and not self.has_cursor:
+        has_value = key_type in ("string", JSON_TYPE)
+        if key_type not in self.types and not has_value and not self.has_cursor:
             invalid(self._describe_start(key_type))
         if key_type not in self.types:
-            advice = "read it with GET /kv/{key}" if key_type == "string" else "start again without the cursor"
+            advice = "read it with GET /kv/{key}" if has_value else "start again without the cursor"
             raise HttpError(409, "WRONG_TYPE", f"the key holds a {key_type}; {advice}")
         at = 1 + 2 * self.types.index(key_type)
         if replies[at + 1].startswith(b"-"):    # an ID that is out of range

@@ -182,7 +182,7 @@ def _get_done(request: Request, result: GetResult | Failure, unchanged_until: in
 
 
 def _respond_raw(request: Request, record: Record, headers: bytes) -> None:
-    if record.type:
+    if not record.has_value:
         fields: dict[str, Any] = {"type": TYPE_NAMES[record.type]}
         set_bytes(fields, "key", request.key)
         message = f"the key holds a {fields['type']}, which has no raw value; read it with a Redis client"

@@ -12,14 +12,14 @@ from fastkv.service.results import TYPE_NAMES, Record
 def record_json(key: bytes | None, record: Record, server: ServerContext, *, with_value: bool = True) -> dict[str, Any]:
     """Return the JSON fields of a key and its record. The key is omitted if it is None.
 
-    A record that is not a string has its `type` in place of a value.
+    A record that is not a string has its `type`. A collection has no value.
     """
     fields: dict[str, Any] = {}
     if key is not None:
         set_bytes(fields, "key", key)
     if record.type:
         fields["type"] = TYPE_NAMES[record.type]
-    elif with_value:
+    if with_value and record.has_value:
         set_bytes(fields, "value", record.value)
     fields["revision"] = record.mod_revision
     fields["version"] = record.version

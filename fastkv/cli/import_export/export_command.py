@@ -146,7 +146,7 @@ def export(
             scan.warnings, expiries = warnings, _Expiries(kv)
             keys = CollectionExport(resp, stale=consistency == "stale").complete(scan)
             if kind == "csv":
-                keys = (Found(db, item, failure=NOT_IN_CSV if item.value is None else "") for db, item in scan)
+                keys = (Found(db, item, failure=NOT_IN_CSV if item.type != "string" else "") for db, item in scan)
             for found in keys:
                 db, item = found.db, found.item
                 if found.failure:
@@ -161,7 +161,8 @@ def export(
                     warnings.append(f"database {db}: {escape_bytes(item.key[:60])!r} {what}")
                 if not item.exists:
                     continue
-                value = {"type": item.type} if item.value is None else as_fields("value", item.value)
+                value: dict[str, Any] = {} if item.type == "string" else {"type": item.type}
+                value |= {} if item.value is None else as_fields("value", item.value)
                 record = {**as_fields("key", item.key), **value, **expiries.fields(item), **({"db": db} if db else {})}
                 yield from [record] if found.elements is None else collection_json.to_records(record, found.elements)
                 count += 1

@@ -120,7 +120,8 @@ def _pair_fields(pair: Pair) -> dict[str, Any]:
 
 
 def _value_fields(item: Item) -> dict[str, Any]:
-    return {**as_fields("value", item.value or b"")} if item.type == "string" else {"type": item.type}
+    kind = {} if item.type == "string" else {"type": item.type}
+    return {**({} if item.value is None and kind else as_fields("value", item.value or b"")), **kind}
 
 
 def _value_text(fields: dict[str, Any]) -> str:

@@ -13,7 +13,9 @@ ADD_COMMANDS = {"list": b"RPUSH", "set": b"SADD", "hash": b"HSET", "zset": b"ZAD
 
 
 def add_command(kind: str, key: bytes, rows: Iterable[Row]) -> list[bytes]:
-    """Return the command that adds rows to a list, set, hash or sorted set. They must have no deadlines."""
+    """Return the command that adds rows to a list, set, hash or sorted set, or sets a document. No deadlines."""
+    if kind == "json":
+        return [b"JSON.SET", key, b"$", *chain.from_iterable(rows)]
     return [ADD_COMMANDS[kind], key, *chain.from_iterable(map(reversed, rows) if kind == "zset" else rows)]
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import chain
 
 from fastkv.client import Item
+from fastkv.codec.items import TYPES_WITH_VALUES
 from fastkv.errors import NotDone
 from fastkv.import_export.collections.collection_reader import PAGE_SIZES, CollectionReader, is_same_stream
 from fastkv.import_export.collections.elements import Elements
@@ -48,8 +49,8 @@ class CollectionExport:
         """Yield the keys of a scan in order, with their elements."""
         window: deque[Future[Found] | Found] = deque()
         for db, item in _without_pauses(iter(scan)):
-            is_string = item.type == "string"
-            window.append(Found(db, item) if is_string else self._client.threads.submit(self._fetch, db, item))
+            has_value = item.value is not None
+            window.append(Found(db, item) if has_value else self._client.threads.submit(self._fetch, db, item))
             while window and (isinstance(window[0], Found) or len(window) > 2 * THREADS):
                 yield _result(window.popleft())
         yield from map(_result, window)
@@ -72,7 +73,7 @@ class CollectionExport:
             elements, atomic = self._read_once(db, before, page_size)
             after = self._client.lookup(db, scanned.key)
             changed = after.revision != scanned.revision
-            if after.type == "string":      # or missing
+            if after.type in TYPES_WITH_VALUES:      # or missing
                 return Found(db, after, changed=changed)
             if elements and (after.revision == before.revision or (atomic and after.type == before.type)):
                 return Found(db, after, elements, changed)
@@ -96,7 +97,7 @@ def _result(found: Future[Found] | Found) -> Found:
 def _without_pauses(scan: Iterator[tuple[int, Item]]) -> Iterator[tuple[int, Item]]:
     """Finish the scan before its first collection is read, because a node releases the view of a scan that pauses."""
     for first in scan:
-        if first[1].type == "string":
+        if first[1].value is not None:
             yield first
             continue
         with tempfile.TemporaryFile() as spool, suppress(EOFError):

@@ -45,7 +45,7 @@ class CollectionReader:
         """Return the elements, or None if the key is missing, has another type, or is known to have changed."""
         readers = {"list": self._list, "zset": self._zset, "hash": self._hash, "set": self._set, "stream": self._stream}
         try:
-            elements = Elements(readers[kind]())
+            elements = Elements(self._document() if kind == "json" else readers[kind]())
         except _GroupChanged:
             return None
         except ReplyError as error:
@@ -73,6 +73,11 @@ class CollectionReader:
             if len(cells) < self._page_size * width:
                 return
             start += self._page_size
+
+    def _document(self) -> Iterator[Row]:
+        self._pages += 1
+        if (text := self._call("JSON.GET", self._key)) is not None:
+            yield (text,)
 
     def _list(self) -> Iterator[Row]:
         return self._ranks("LRANGE", 1)

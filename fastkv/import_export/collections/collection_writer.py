@@ -7,6 +7,7 @@ renamed. An interrupted attempt is never continued, because its last request may
 from __future__ import annotations
 
 import asyncio
+import json
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -61,7 +62,7 @@ class CollectionWriter:
                 entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True, slot=slot_of(entry.key)
             )
         except ReplyError as error:
-            if "field of a hash" in str(error) or "HPEXPIREAT" in str(error):
+            if "field of a hash" in str(error) or "HPEXPIREAT" in str(error) or entry.type == "json":
                 raise
             if "until all nodes of the cluster are upgraded" not in str(error) and "unknown command" not in str(error):
                 raise
@@ -74,7 +75,7 @@ class CollectionWriter:
         """Make one attempt. `abandoned` collects the temporary keys of all attempts."""
         key, elements = entry.key, entry.elements
         assert elements is not None
-        if entry.type != "stream" and elements.chunk_count == 1:    # a stream's commands can fail one by one
+        if entry.type not in ("stream", "json") and elements.chunk_count == 1:      # theirs can fail after the DEL
             add = add_commands(entry.type, key, list(elements))
             self._commit(connection, entry, lambda: [("DEL", key), *add, _expire(key, left_s())])
             return
@@ -139,6 +140,14 @@ def _expire(key: bytes, left_s: float | None) -> Command:
     return ("PERSIST", key) if left_s is None else ("PEXPIRE", key, max(1, round(left_s * 1000)))
 
 
+def _document(text: bytes) -> object:
+    """Return a document in a form that does not depend on how it was written."""
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError):     # the cluster refuses it
+        return text
+
+
 def _digest(kind: str, rows: Iterable[Row]) -> int:
     """Return a hash of the elements. Their order counts only in a list, and delivery times do not count."""
     total = 0
@@ -146,6 +155,8 @@ def _digest(kind: str, rows: Iterable[Row]) -> int:
         cells: object = row
         if kind == "list":
             cells = position, row
+        elif kind == "json":
+            cells = _document(row[0])
         elif kind == "zset":
             cells = row[0], float(row[1]) + 0.0
         elif kind == "stream" and row[0] == b"pending":

@@ -4,6 +4,7 @@
 |---|---|
 | list, set | `element` |
 | hash | `field, value`, and the deadline in Unix ms if the field has one |
+| json | one row with the document's text |
 | zset | `member, score` |
 | stream | `"entry", ID, field, value, …`, in order; `"state", last ID, entries added, highest deleted ID`; \
 `"group", name, last delivered ID, entries read`; `"consumer", group, name`; \
@@ -19,7 +20,7 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import BinaryIO
 
-TYPES = ("list", "hash", "set", "zset", "stream")
+TYPES = ("list", "hash", "set", "zset", "stream", "json")
 CHUNK_ROWS = 500
 CHUNK_BYTES = 128 << 10
 """A chunk is one line of an export, or one request of an import. A longer row has a chunk of its own."""

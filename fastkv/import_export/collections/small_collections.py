@@ -65,7 +65,7 @@ return results
 
 def is_small(entry: Entry) -> bool:
     """Return whether an entry is a collection that one command creates."""
-    if entry.elements is None or entry.type == "stream" or entry.elements.chunk_count != 1:
+    if entry.elements is None or entry.type in ("stream", "json") or entry.elements.chunk_count != 1:
         return False
     return not has_deadlines(*entry.elements.chunks())
 

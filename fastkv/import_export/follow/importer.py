@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import closing
+from functools import cached_property
 from typing import NoReturn
 
 from fastkv.import_export.database_choice import DatabaseChoice
@@ -77,7 +78,7 @@ class Importer:
         """Return whether Redis has changed a followed key after the target's position. Apply nothing."""
         state, end, deadline_s = self._target.state, self._primary.position(), time.monotonic() + timeout_s
         with closing(Link(self._primary, Position(state.replication_id, state.offset), self._progress)) as link:
-            stream, offset = _Stream(link, state, self._choice), state.offset
+            stream, offset = self._open_stream(link, state), state.offset
             try:
                 while offset < end.offset or link.replication_id != end.replication_id:
                     if time.monotonic() > deadline_s:
@@ -147,6 +148,14 @@ class Importer:
         if self.on_applied is not None:
             self.on_applied(writes)
 
+    def _open_stream(self, link: Link, state: State) -> _Stream:
+        translator = Translator(self._choice, state.selected_db, has_valkey_json=self._has_valkey_json)
+        return _Stream(link, state, translator)
+
+    @cached_property
+    def _has_valkey_json(self) -> bool:
+        return b"module:name=json," in self._primary.call("INFO", "modules")
+
     def _resume(self) -> None:
         try:
             self._target.apply([])
@@ -154,7 +163,7 @@ class Importer:
             raise NeedsSnapshot(error.cause) from None
         state = self._target.state
         link = Link(self._primary, Position(state.replication_id, state.offset), self._progress)
-        self._stream = _Stream(link, state, self._choice)
+        self._stream = self._open_stream(link, state)
         self._progress.phase, self._progress.offset = "following", state.offset
         hold_again(self._target)
 
@@ -175,7 +184,7 @@ class Importer:
         except BaseException:
             link.close()
             raise
-        self._stream = _Stream(link, target.state, self._choice)
+        self._stream = self._open_stream(link, target.state)
         link.applied_offset, progress.phase = position.offset, "following"
         progress.note(f"loaded {progress.keys:,} keys in {time.monotonic() - began_s:.1f} s")
 
@@ -183,10 +192,10 @@ class Importer:
 class _Stream:
     """A link, and what has been read from it but not applied."""
 
-    def __init__(self, link: Link, state: State, choice: DatabaseChoice) -> None:
+    def __init__(self, link: Link, state: State, translator: Translator) -> None:
         self.link = link
         self._reader = RespReader(state.offset, only_commands=True)
-        self.translator = Translator(choice, state.selected_db)
+        self.translator = translator
         self.pending: list[Change] = []
 
     def read(self, wait_s: float) -> list[tuple[list[bytes], int]]:

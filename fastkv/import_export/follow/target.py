@@ -19,6 +19,7 @@ from typing import Any, Literal, NamedTuple
 from fastkv.codec import PRIVATE_DB, escape_bytes
 from fastkv.errors import NotDone, OutcomeUnknown
 from fastkv.import_export.database_choice import DatabaseChoice
+from fastkv.import_export.follow import valkey_json
 from fastkv.import_export.follow.errors import (
     LOAD_AGAIN,
     FollowError,
@@ -51,7 +52,7 @@ deadline. It compares correctly with the deadlines that a cutover has released."
 Role = Literal["following", "ending", "resigned"]
 """What the process that wrote a batch is doing. A batch's name is `PROCESS.NUMBER.ROLE`."""
 
-APPLY = """
+APPLY = valkey_json.FUNCTIONS + """
 local previous, batch, state, home, complete_until_ms, needs_all_keys = unpack(ARGV, 1, 6)
 local stored = redis.call('HMGET', KEYS[1], 'batch', 'failed', 'error', 'counts')
 if stored[1] == batch then return stored[2] and {'failed', stored[2], stored[3]} or {'applied'} end
@@ -104,6 +105,7 @@ end
 
 local words, call, type, unpack = ARGV, redis.pcall, type, unpack
 local own = {SELECT = enter, deliver = deliver, expire_fields_if = expire_fields_if}
+own.json_delete, own.json_clear, own.json_set = json_delete, json_clear, json_set
 local at, last = 7, #ARGV
 while at <= last do
     local stop, handler, reply = at + words[at], own[words[at + 1]]

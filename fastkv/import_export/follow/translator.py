@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from fastkv.import_export.collections.collection_commands import add_commands
 from fastkv.import_export.database_choice import DatabaseChoice
+from fastkv.import_export.follow import valkey_json
 from fastkv.import_export.follow.deadlines import FIELD_HOLD_MS, held, held_field
 from fastkv.import_export.follow.errors import Unsupported
 from fastkv.import_export.follow.target import DELIVER, EXPIRE_FIELDS_IF, MAX_WORDS, Write
@@ -37,13 +38,13 @@ INEXACT_TRIM = (
     "fastkv may keep entries that Redis has trimmed, or trim more of those that all groups have acknowledged"
 )
 FIXED_WORDS = {
-    **dict.fromkeys((b"DEL", b"UNLINK", b"MSET"), 1),
+    **dict.fromkeys((b"DEL", b"UNLINK", b"MSET", b"JSON.MSET"), 1),
     **dict.fromkeys(b"LPUSH LPUSHX RPUSH RPUSHX SADD SREM HSET HMSET HDEL ZADD ZREM XDEL PFADD".split(), 2),
-    b"XACK": 3,
+    **dict.fromkeys((b"XACK", b"JSON.ARRAPPEND"), 3),
 }
 """The commands that can be split, and the number of words before their elements."""
-PART_WORDS = 2000
-"""Even, so that pairs stay together."""
+PART_WORDS = 1998
+"""A multiple of six, so that pairs and triples stay together."""
 
 
 class Change(NamedTuple):
@@ -69,7 +70,8 @@ class Change(NamedTuple):
 class Translator:
     """Translates the commands of one stream, in order."""
 
-    def __init__(self, choice: DatabaseChoice, selected_db: int) -> None:
+    def __init__(self, choice: DatabaseChoice, selected_db: int, *, has_valkey_json: bool = False) -> None:
+        self._has_valkey_json = has_valkey_json
         self._choice = choice
         self.selected_db = selected_db
         self._in_transaction = False
@@ -102,7 +104,10 @@ class Translator:
         elif name in (b"EVAL", b"EVALSHA") and db is not None:
             raise Unsupported("Redis replicates scripts verbatim; set lua-replicate-commands to yes")
         elif db is not None and name not in IGNORED:
-            for rewritten in REWRITES[name](command) if name in REWRITES else [command]:
+            commands = REWRITES[name](command) if name in REWRITES else [command]
+            if self._has_valkey_json and name.startswith(b"JSON.") and name in VERBATIM:
+                commands = valkey_json.rewrite(command)
+            for rewritten in commands:
                 writes += [(db, rewritten)] if len(rewritten) <= MAX_WORDS else [(db, c) for c in _split(rewritten)]
             if name in (b"XADD", b"XTRIM") and _is_inexact(command):
                 warning = INEXACT_TRIM
@@ -316,6 +321,8 @@ VERBATIM = set(b"""
     SADD SDIFFSTORE SINTERSTORE SMOVE SREM SUNIONSTORE GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE
     ZADD ZDIFFSTORE ZINCRBY ZINTERSTORE ZPOPMAX ZPOPMIN ZRANGESTORE ZREM ZREMRANGEBYLEX ZREMRANGEBYRANK
     ZREMRANGEBYSCORE ZUNIONSTORE XACK XDEL XGROUP XSETID
+    JSON.SET JSON.MSET JSON.MERGE JSON.DEL JSON.FORGET JSON.CLEAR JSON.TOGGLE JSON.NUMINCRBY JSON.NUMMULTBY
+    JSON.STRAPPEND JSON.ARRAPPEND JSON.ARRINSERT JSON.ARRPOP JSON.ARRTRIM
 """.split())  # fmt: skip
 """The writes that are safe to pass on: they set no deadline, never block, and depend on neither time nor chance."""
 NEVER_REPLICATED = {

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from fastkv.import_export.collections.elements import TYPES, Elements, Row
+from fastkv.import_export.collections.elements import Elements, Row
 from fastkv.import_export.records import (
     BadImportError,
     Entry,
@@ -23,6 +23,7 @@ from fastkv.rdb.values import LAST_FIELD_DEADLINE_MS
 
 FIELDS = frozenset({"type", "part", "more", "elements", "elements_base64"})
 WIDTHS = {"list": 1, "set": 1, "hash": 2, "zset": 2}
+TYPES = ("list", "hash", "set", "zset", "stream")
 ID, NUMBER, NAME = re.compile(rb"\d{1,20}-\d{1,20}"), re.compile(rb"-?\d{1,20}"), re.compile(rb".*", re.DOTALL)
 SCORE = re.compile(rb"[-+]?(inf|(\d+\.?\d*|\.\d+)(e[-+]?\d+)?)", re.IGNORECASE)
 STREAM_ROWS = {

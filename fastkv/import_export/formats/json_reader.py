@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, TextIO
 
+from fastkv.import_export.collections.elements import Elements
 from fastkv.import_export.formats import collection_json, expiry
 from fastkv.import_export.formats.collection_json import Part, join_parts
 from fastkv.import_export.formats.etcd import is_etcd, read_etcd
@@ -138,7 +139,10 @@ def _entry(line: int, found: object) -> Entry | Refused | Part:
         if collection_json.is_part(named):
             others = {name: value for name, value in others.items() if name not in collection_json.FIELDS}
             return collection_json.parse_part(expiry.apply(Entry(line, _text(named, "key"), b""), others), named)
-        if "flags" not in named:
+        if named.get("type") == "json":
+            del others["type"]
+            entry = Entry(line, _text(named, "key"), b"", type="json", elements=Elements([(_text(named, "value"),)]))
+        elif "flags" not in named:
             entry = Entry(line, _text(named, "key"), _text(named, "value"))
         else:
             value = named.get("value")

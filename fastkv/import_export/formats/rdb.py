@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import os
 import re
-import string
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from functools import partial
 from typing import BinaryIO
 
 from fastkv.import_export.collections.elements import Elements
 from fastkv.import_export.formats import append_only
 from fastkv.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
-from fastkv.rdb import SHARD_FIELD, kinds
+from fastkv.rdb import SHARD_FIELD, documents, kinds
 from fastkv.rdb.checksum import checksum
 from fastkv.rdb.cursor import Corrupt, Cursor, Truncated
 from fastkv.rdb.values import DECODERS, INVALID_DATA, PRODUCERS, UNOWNED
@@ -28,13 +26,11 @@ HEADER_BYTES = 9
 FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
-MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
 IMPORT_VIA_REDIS = "load it into a Redis server and import from that server's URL"
 
 Skipper = Callable[[Cursor], object]
 """Advances a cursor past one element."""
 
-_string: Skipper = partial(Cursor.string, wanted=False)
 _length: Skipper = Cursor.length
 
 
@@ -44,17 +40,6 @@ def _fixed(nbytes: int) -> Skipper:
 
 def _row(*skippers: Skipper) -> Skipper:
     return lambda cursor: [skipper(cursor) for skipper in skippers]
-
-
-def _module(cursor: Cursor) -> str:
-    """Skip a module ID and the module's fields, each of which starts with its type. Return the name in the ID."""
-    fields = (_length, _length, _fixed(4), _fixed(8), _string)
-    module_id = cursor.length()     # nine characters of 6 bits, and a version of 10 bits
-    while kind := cursor.length():
-        if kind > len(fields):
-            raise Corrupt("unknown module field type")
-        fields[kind - 1](cursor)
-    return "".join(MODULE_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
 
 
 METADATA_RECORDS: dict[int, Skipper] = {
@@ -123,7 +108,9 @@ def _entries(
         elif kind == kinds.LIBRARY:
             on_library(cursor.string())
         elif kind == kinds.MODULE_AUX:
-            notes.append(f"the data of the Redis module {_module(cursor)!r}, such as its indexes, is not imported")
+            module = documents.module_name(cursor.length())
+            documents.skip_fields(cursor)
+            notes.append(f"the data of the Redis module {module!r}, such as its indexes, is not imported")
         elif kind == kinds.DATABASE:
             database = cursor.length()
         elif kind in (kinds.DEADLINE_MS, kinds.DEADLINE_S):
@@ -159,8 +146,7 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
     if kind == kinds.STRING:
         return Entry(number, key, cursor.string(), ttl_s, db=database)
     if kind == kinds.MODULE_VALUE:
-        _module(cursor)
-        return refused_key(number, key, "the value belongs to a Redis module, which fastkv does not support", database)
+        return _module_entry(cursor, Entry(number, key, b"", ttl_s, db=database))
     name, decode = DECODERS[kind]
     elements, unsupported = Elements(), set()
     try:
@@ -182,3 +168,16 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
         return refused_key(number, key, f"the {name} is empty", database)
     warnings = ("the stream's record of idempotent producers is not imported",) if unsupported else ()
     return Entry(number, key, b"", ttl_s, warnings=warnings, db=database, type=name, elements=elements)
+
+
+def _module_entry(cursor: Cursor, entry: Entry) -> Entry | Refused:
+    try:
+        text = documents.read_module_value(cursor)
+    except Corrupt:
+        raise
+    except INVALID_DATA as error:
+        raise Corrupt(f"invalid JSON document ({error})") from None
+    if text is None:
+        why = "the value belongs to a Redis module, which fastkv does not support"
+        return refused_key(entry.line, entry.key, why, entry.db)
+    return replace(entry, type="json", elements=Elements([(text,)]))

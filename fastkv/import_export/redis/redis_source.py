@@ -25,6 +25,7 @@ from fastkv.import_export.records import (
     refused_key,
 )
 from fastkv.import_export.redis.redis_url import RedisUrl, parse_url
+from fastkv.rdb import documents
 from fastkv.wire.resp import Argument, Command, ReplyError, encode_command
 
 SCAN_COUNT = 1000
@@ -273,6 +274,7 @@ class _Reader:
                 expires_at = None if left_ms == NO_DEADLINE else time.time() + left_ms / 1000
                 if kind == "none" or left_ms == NO_KEY:
                     return None
+                kind = "json" if kind == documents.TYPE_NAME else kind
                 if kind not in TYPES:
                     return refused_key(number, key, f"fastkv cannot import the type {kind}", self._db)
                 reader = CollectionReader(self._call, key, page_size)

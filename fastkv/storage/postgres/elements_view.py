@@ -189,13 +189,29 @@ CREATE VIEW elements AS
 COMMENT ON VIEW elements IS 'The elements of lists, hashes, sets, sorted sets and streams as of the last checkpoint.';
 """
 
+_DOCUMENTS = """
+CREATE VIEW documents AS
+    SELECT db, key, CASE WHEN strpos(replace(value, '\\\\', ''), '\\u0000') = 0 THEN value::jsonb END AS document,
+           value AS text, revision, ends_at
+    FROM kv_extended WHERE db <> 255 AND type = 6;
+COMMENT ON VIEW documents IS 'The JSON documents as of the last checkpoint. jsonb cannot hold a NUL character.';
+CREATE OR REPLACE VIEW all_kv WITH (security_barrier) AS
+    SELECT 0::smallint AS db, key, 'string'::text AS type, value, revision, created_revision, version, lease, ends_at
+    FROM kv
+    UNION ALL
+    SELECT db, key, coalesce((ARRAY['string', 'list', 'hash', 'set', 'zset', 'stream', 'json'])[type + 1], type::text),
+           CASE WHEN type IN (0, 6) THEN value END, revision, created_revision, version, lease, ends_at
+    FROM kv_extended WHERE db <> 255;
+"""
 
-def add_elements_view(connection: psycopg.Connection, schema: str) -> None:
-    """Create the view, within a `transaction`, unless its name is taken. Checkpoints work without it."""
-    if connection.execute("SELECT WHERE to_regclass('elements') IS NOT NULL").rowcount:
-        return
-    try:
-        with connection.transaction():
-            connection.execute(_FUNCTIONS + _VIEW)
-    except psycopg.errors.InsufficientPrivilege as error:
-        log.warning("cannot create the view %s.elements: %s; grant the privilege and restart the node", schema, error)
+
+def add_views(connection: psycopg.Connection, schema: str) -> None:
+    """Create each view, within a `transaction`, unless its name is taken. Checkpoints work without them."""
+    for name, statements in ("elements", _FUNCTIONS + _VIEW), ("documents", _DOCUMENTS):
+        if connection.execute("SELECT WHERE to_regclass(%s) IS NOT NULL", [name]).rowcount:
+            continue
+        try:
+            with connection.transaction():
+                connection.execute(statements)
+        except psycopg.errors.InsufficientPrivilege as error:
+            log.warning("cannot create the view %s.%s: %s; grant the privilege, and restart", schema, name, error)

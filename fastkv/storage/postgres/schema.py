@@ -18,7 +18,7 @@ import psycopg
 from psycopg import sql
 
 from fastkv.kv.store import StoreUnavailable
-from fastkv.storage.postgres.elements_view import add_elements_view
+from fastkv.storage.postgres.elements_view import add_views
 
 MIGRATIONS: tuple[str, ...] = (
     """
@@ -99,7 +99,7 @@ def prepare(connection: psycopg.Connection, schema: str) -> None:
     if not has_table(connection, schema, "writer"):
         connection.execute(WRITER_TABLE)
     if stored_format(connection, schema) >= EXTENDED_FORMAT:
-        add_elements_view(connection, schema)
+        add_views(connection, schema)
 
 
 def _add_primary_key(connection: psycopg.Connection, table: str) -> None:

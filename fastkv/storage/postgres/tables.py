@@ -16,7 +16,7 @@ from fastkv.config import PostgresSettings
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.lmdb.format import KEY_COUNTS_KEY, count_user_keys
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
-from fastkv.storage.postgres.elements_view import add_elements_view
+from fastkv.storage.postgres.elements_view import add_views
 from fastkv.storage.postgres.rows import Row, from_row, to_datetime, with_type
 from fastkv.storage.postgres.schema import EXTENDED_FORMAT, migrate, quote_schema, stored_format
 from fastkv.storage.postgres.writer_lease import describe_other_lease, try_lock
@@ -60,7 +60,7 @@ class Tables:
         """Add `kv_extended` if it is missing. Releases that do not know it then refuse the schema."""
         if not self.is_extended:
             migrate(self._connection, self.schema, EXTENDED_FORMAT)
-            add_elements_view(self._connection, self.schema)
+            add_views(self._connection, self.schema)
             self.is_extended = True
 
     def about(self) -> AboutRow | None:

@@ -85,5 +85,5 @@ interface ConflictAction {
   recreate?: string;
   isText: boolean;
   keyOf: () => Bytes;
-  run: (etag: string | null, expiry: Expiry) => unknown;
+  run: (etag: string | null, expiry: Expiry, replaced: Bytes) => unknown;
 }

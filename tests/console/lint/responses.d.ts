@@ -112,7 +112,7 @@ interface Leadership {
 
 interface Item extends Encoded<'value'> {
   /** Absent for a string. */
-  type?: CollectionType;
+  type?: CollectionType | 'json';
   revision: number;
   version: number;
   ttl?: number;
@@ -120,7 +120,7 @@ interface Item extends Encoded<'value'> {
 }
 
 interface TreeKey extends Encoded<'key'> {
-  type: CollectionType | 'string';
+  type: CollectionType | 'string' | 'json';
   length: number;
   revision: number;
   ttl?: number;

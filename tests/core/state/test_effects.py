@@ -42,7 +42,7 @@ def test_a_request_that_fails_while_its_effects_are_encoded_leaves_none():
     assert engine.follower.get(b"k") is None
 
 
-@pytest.mark.parametrize(("key_type", "lease"), [(6, 0), (0, 7)], ids=["unknown type", "missing lease"])
+@pytest.mark.parametrize(("key_type", "lease"), [(7, 0), (0, 7)], ids=["unknown type", "missing lease"])
 def test_an_invalid_entry_is_refused_before_any_change(key_type, lease):
     effects = EFFECT.pack(WRITE, 0, 0, 0, 1, 0) + b"a"
     effects += EFFECT.pack(WRITE, ENDS_REVISION | HAS_LEASE, key_type, 0, 1, 0) + struct.pack("<Q", lease) + b"b"

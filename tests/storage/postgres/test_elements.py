@@ -178,3 +178,22 @@ def test_pages_are_collected_however_a_collection_loses_its_key(server: Server, 
             client.pexpire("expire", 1)
             eventually(lambda: server.ask(pages) == [(before // 7,)], within_s=60, what="garbage collection")
             assert server.ask("SELECT key, count(*) FROM node_1.elements GROUP BY key") == [("kept", len(ODD))]
+
+
+@pytest.mark.long
+def test_documents_can_be_queried_also_after_recovery(server: Server, tmp_path: Path) -> None:
+    texts = {"a": r'{"n":1,"path":"C:\\u0000"}', "b": r'{"n":2,"s":"é\n"}', "nul": r'"\u0000"'}
+    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
+        (node,) = cluster
+        with client_of(node) as client:
+            for key, text in texts.items():
+                client.execute_command("JSON.SET", key, "$", text)
+        node.put("marker", "written")
+        eventually(lambda: shown(server, node).get("marker") == "written", within_s=60, what="a checkpoint")
+        query = "SELECT key, document ->> 'n', text FROM node_1.documents ORDER BY key"
+        assert server.ask(query) == [("a", "1", texts["a"]), ("b", "2", texts["b"]), ("nul", None, texts["nul"])]
+        assert server.ask("SELECT type FROM node_1.all_kv WHERE key = 'a'") == [("json",)]
+        assert node.stop() == 0
+        shutil.rmtree(node.data_path / "store")
+        cluster.start()
+        assert node.get("b")[1].items() >= {"type": "json", "value": texts["b"]}.items()

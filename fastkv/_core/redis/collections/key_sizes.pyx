@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.internal_key cimport Key, key_bytes, to_user
 from fastkv._core.lease_field cimport TTL_FLAG
-from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
+from fastkv._core.record cimport is_collection, record_lease, record_mod_revision, record_type, record_value
 from fastkv._core.redis.workspace cimport id_of
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.views.read_view cimport Merge, TableView
@@ -43,7 +43,8 @@ def measure_keys(Keyspace table not None, bytes start not None, bytes end not No
             key, key_type = to_user(keys.key, len(keys.key)), record_type(keys.record.at)
             value = record_value(keys.record.at, keys.record.nbytes)
             nbytes = key.nbytes + keys.record.nbytes + table.usage.page_bytes(id_of(key_type, value))
-            length, lease = tree_count(key_bytes(value)) if key_type else value.nbytes, record_lease(keys.record.at)
+            length = tree_count(key_bytes(value)) if is_collection(key_type) else value.nbytes
+            lease = record_lease(keys.record.at)
             found.append((
                 key_bytes(key), key_type, length, nbytes, record_mod_revision(keys.record.at),
                 0 if lease & TTL_FLAG else lease,

@@ -155,7 +155,8 @@ cdef class Search:
                 # A long read keeps its time when it is retried, so the log catches up although keys keep expiring.
                 raise TooLong() if self.c.workspace.table.may_restart else KeyExpired(key)
             self.c.workspace.uses_time = True
-        elif self.wanted_type in (None, type_name(key_type)) and matches(self.c.workspace, self.pattern, key):
+        elif self.wanted_type in (None, type_name(key_type).lower()) and matches(
+                self.c.workspace, self.pattern, key):
             self.found_bytes += len(key)
             if self.is_direct_flush and self.found_bytes > MAX_DIRECT_FLUSH_BYTES:
                 raise Abort(NEEDS_RANGES)

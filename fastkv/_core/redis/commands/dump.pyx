@@ -21,6 +21,7 @@ from fastkv._core.redis.commands.stream_state cimport (
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
+from fastkv._core.redis.json.text cimport Budget
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_RESTORE
@@ -29,8 +30,9 @@ from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.helpers.payload import PayloadCursor
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
+from fastkv._core.redis.json.normalize import normalize
 from fastkv._core.redis.key_specs import ONE_KEY
-from fastkv.rdb import kinds
+from fastkv.rdb import documents, kinds
 from fastkv.rdb.values import DECODERS, INVALID_DATA
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
@@ -163,6 +165,10 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
     cdef bytes text
     cursor = PayloadCursor(c, payload)
     kind = cursor.number(1)
+    if kind == kinds.MODULE_VALUE and (text := documents.read_module_value(cursor)) is not None:
+        text = normalize(text, Budget(c.workspace))
+        c.put(key, KeyType.TYPE_JSON, borrow(text), lease)
+        return require(not cursor.left_bytes)
     if kind in UNSUPPORTED:
         raise unsupported(kind)
     if kind == kinds.STRING:

@@ -5,6 +5,7 @@ from libc.stdint cimport int64_t, uint64_t
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
 from fastkv._core.decimal cimport read_strict_decimal
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.record cimport is_collection
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
 from fastkv._core.redis.collections.member_index cimport has_index
@@ -94,8 +95,8 @@ cdef bint fits_intset(Tree items) except -1:
 
 cdef bytes encoding_of(Context c, Key key, Value value):
     cdef bint has_field_ttls = first_field_deadline(value.key_type, value.stored) != 0
-    if value.key_type == KeyType.TYPE_STRING:
-        if value.stored.nbytes > EMBEDDED_BYTES:
+    if not is_collection(value.key_type):
+        if value.key_type or value.stored.nbytes > EMBEDDED_BYTES:
             return b"raw"
         return b"int" if is_integer(key_bytes(value.stored)) else b"embstr"
     cdef Tree items = open_collection(c, key, value.key_type).items
@@ -167,7 +168,7 @@ cdef int memory(Context c, Arguments arguments) except -1:
     if value is None:
         return c.reply.null()
     nbytes = value.stored.nbytes
-    if value.key_type:
+    if is_collection(value.key_type):
         nbytes = estimate_bytes(open_collection(c, borrow(key), value.key_type).items, samples)
     if value.key_type == KeyType.TYPE_SORTED_SET and has_index(open_collection(c, borrow(key), value.key_type)):
         nbytes *= 2                 # each member is in two trees

@@ -8,6 +8,7 @@ from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint64_t, uint8_t
 from fastkv._core.internal_key cimport Key
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.operations cimport KeyAccess
+from fastkv._core.record cimport is_collection
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, copy_collection, open_collection
 from fastkv._core.redis.command_table cimport CommandGroup
@@ -23,7 +24,7 @@ from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS
 
-cdef tuple TYPE_NAMES = (b"string", b"list", b"hash", b"set", b"zset", b"stream")
+cdef tuple TYPE_NAMES = (b"string", b"list", b"hash", b"set", b"zset", b"stream", b"ReJSON-RL")
 cdef bytes SAME_OBJECT = b"ERR source and destination objects are the same"
 
 
@@ -113,7 +114,7 @@ cdef bint copy_key(Context c, Key source, uint8_t target_db, Key target, bint re
     cdef Value value = c.get(source)
     if value is None:
         return False
-    cdef Collection collection = open_collection(c, source, value.key_type) if value.key_type else None
+    cdef Collection collection = open_collection(c, source, value.key_type) if is_collection(value.key_type) else None
     c.db = target_db
     if is_taken(c, target) and not replace:
         return False

@@ -35,7 +35,7 @@ from fastkv._core.state.pages cimport store_big_endian
 from fastkv._core.unix_time cimport shift_time
 
 from fastkv._core.redis.collections.collection import open_head
-from fastkv.rdb import checksum, kinds
+from fastkv.rdb import checksum, documents, kinds
 
 cdef enum:
     CHUNK_BYTES = 64 << 10
@@ -51,7 +51,7 @@ cdef enum:
     VALKEY_VERSION = 80
     STREAM_WITH_ACTIVE_TIMES = 21
 
-cdef bytes RECORD_KINDS = bytes([0, 1, 4, 2, 5, 19])        # by KeyType
+cdef bytes RECORD_KINDS = bytes([0, 1, 4, 2, 5, 19, 7])        # by KeyType
 cdef uint64_t[256] crc_table = checksum.crc_table()
 
 
@@ -199,6 +199,11 @@ cdef int write_value(RdbWriter writer, uint8_t key_type, bytes data) except -1:
         write_stream(writer, as_stream(None, open_head(data, writer.pages)))
     elif first_field_deadline(key_type, borrow(data)):
         write_expiring_hash(writer, open_head(data, writer.pages), first_field_deadline(key_type, borrow(data)))
+    elif key_type == KeyType.TYPE_JSON:
+        put_length(writer.out, documents.MODULE_ID)
+        put_length(writer.out, documents.STRING_FIELD)
+        put_string(writer.out, borrow(data))
+        put_length(writer.out, documents.END_FIELD)
     elif key_type:
         write_elements(writer, key_type, open_head(data, writer.pages))
     else:

@@ -29,7 +29,7 @@ cdef enum:
     MAX_CREDIT = 16 << 20
     CREDIT_SHARE = 4                # credit may add this fraction of a quota
     NEAR_SHARE = 8                  # a database earns credit once it is within this fraction of a quota
-    STRINGS = 1 << <int>KeyType.TYPE_STRING
+    STRINGS = 1 << <int>KeyType.TYPE_STRING | 1 << <int>KeyType.TYPE_JSON
     QUEUES = 1 << <int>KeyType.TYPE_LIST | 1 << <int>KeyType.TYPE_STREAM
     MIN_EVICTION_WORK = 48          # about what it takes to find and evict one key
     MAX_EVICTION_WORK = 1024        # ... among many deleted keys; more would delay the other databases too much
@@ -186,7 +186,7 @@ cdef class GrowthLimiter:
         cdef Effect effect
         cursor_init(&cursor, workspace.events.data, workspace.events.length)
         while read_effect(&cursor, &effect):
-            events |= <uint64_t>1 << effect.event
+            events |= <uint64_t>1 << (effect.event if effect.event < 64 else 0)
         removes = events & REMOVALS or not events
         if events & HEARTBEAT == HEARTBEAT:
             lasting_types &= ~<int>STRINGS

@@ -1,5 +1,6 @@
 # The events of keyspace notifications. The log stores their numbers, so a number is never reused.
-# Watches select events with a mask of 64 bits, and an older node ignores the numbers that it does not know.
+# Watches select events with a mask of 64 bits, in which bit 0 stands for all higher numbers. An older node
+# ignores the numbers that it does not know.
 
 cpdef enum KeyEvent:
     EVENT_SET = 1
@@ -65,3 +66,19 @@ cpdef enum KeyEvent:
     EVENT_HEXPIRE = 61
     EVENT_HPERSIST = 62
     EVENT_HEXPIRED = 63
+    EVENT_JSON_SET = 64
+    EVENT_JSON_MSET = 65
+    EVENT_JSON_MERGE = 66
+    EVENT_JSON_DEL = 67
+    EVENT_JSON_CLEAR = 68
+    EVENT_JSON_TOGGLE = 69
+    EVENT_JSON_NUMINCRBY = 70
+    EVENT_JSON_NUMMULTBY = 71
+    EVENT_JSON_STRAPPEND = 72
+    EVENT_JSON_ARRAPPEND = 73
+    EVENT_JSON_ARRINSERT = 74
+    EVENT_JSON_ARRPOP = 75
+    EVENT_JSON_ARRTRIM = 76
+
+cdef enum:
+    LAST_EVENT = 76

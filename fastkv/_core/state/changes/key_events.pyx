@@ -1,5 +1,6 @@
 """The names of the events of keyspace notifications."""
 
 EVENT_NAMES = {
-    int(event): event.name.removeprefix("EVENT_").lower().replace("xgroup_", "xgroup-").encode() for event in KeyEvent
+    int(event): event.name[len("EVENT_"):].lower().replace("xgroup_", "xgroup-").replace("json_", "json.").encode()
+    for event in KeyEvent
 }

@@ -20,7 +20,7 @@ from fastkv._core.state.changes.history cimport (
     Cause, Event, History, HistoryPosition, encode_event, event_bytes, in_range,
 )
 from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, next_record, notification_of
-from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_EXPIRED, EVENT_SET
+from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_EXPIRED, EVENT_SET, LAST_EVENT
 from fastkv._core.state.digest cimport OF_KEY, digest_bytes
 
 from fastkv._core.log.command import prefix_end
@@ -51,7 +51,8 @@ cdef class WatchGroup:
         if self.notifications:      # these have no records, and a KeyEvent in place of the cause
             notification = event[0]
             notification.cause, notification.record_len, notification.prev_len = key_event(event), 0, 0
-            if notification.cause >= 64 or not self.notifications >> notification.cause & 1:
+            if notification.cause > LAST_EVENT or not self.notifications >> (
+                    notification.cause if notification.cause < 64 else 0) & 1:
                 return 0
             event = &notification
         elif event.cause == NOTIFICATION_ONLY or not self.causes & 1 << event.cause:

@@ -190,7 +190,7 @@ export const groups = (db, key, signal) => fetchBody(`groups/${percent(key)}?${q
  * Add, replace or remove an element. `edit` has the `type`, and `remove`, `add` or both.
  * @param {string} db
  * @param {Bytes} key
- * @param {{type: CollectionType, remove?: CollectionElement, add?: Record<string, string>}} edit
+ * @param {{type: string, remove?: CollectionElement, add?: Record<string, string>}} edit
  */
 export function editElement(db, key, edit) {
   const headers = { 'Content-Type': 'application/json' };

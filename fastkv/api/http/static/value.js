@@ -5,7 +5,7 @@
 // It also carries an idempotency key, so it can be retried if the response is lost. On a conflict, the pane shows the
 // other client's value and offers to overwrite it.
 
-import { ApiError, asApiError, get, newIdempotencyKey, put, remove } from './api.js';
+import { ApiError, asApiError, editElement, get, newIdempotencyKey, put, remove } from './api.js';
 import {
   abbreviate, bytesOf, compare, fromBase64, hexDump, isAddressable, isPlain, showKey, showPrefix, startOfText, textOf,
   toBase64,
@@ -24,6 +24,7 @@ import { hrefOf } from './route.js';
  * @property {Bytes} key
  * @property {Bytes} bytes Empty for a collection.
  * @property {ElementTable | undefined} table Only for a collection.
+ * @property {string | undefined} type
  * @property {string | null} etag
  * @property {boolean} isStale
  * @property {number} revision
@@ -154,12 +155,13 @@ export class ValuePane {
         return;
       }
       const kept = isRefresh && this.#shown?.key === key && this.#shown.table?.type === body.type;
-      const table = body.type && (kept ? this.#shown?.table : this.#newTable(key, body.type));
+      const type = body.type === 'json' ? undefined : body.type;
+      const table = type && (kept ? this.#shown?.table : this.#newTable(key, type));
       await table?.load();
       if (loading.signal.aborted || key !== this.#key || this.#form) return;
       const expiry = expiryOf(body);
       const bytes = bytesOf(body, 'value');
-      this.#shown = { key, bytes, table, etag: etag ?? null, isStale, revision, version, expiry };
+      this.#shown = { key, bytes, table, etag: etag ?? null, isStale, revision, version, expiry, type: body.type };
       this.#show();
     } catch (thrown) {
       if (loading.signal.aborted || key !== this.#key) return;
@@ -241,13 +243,13 @@ export class ValuePane {
   }
 
   #show() {
-    const { bytes, table, revision, version, isStale, expiry } = required(this.#shown);
+    const { bytes, table, type, revision, version, isStale, expiry } = required(this.#shown);
     const isText = textOf(bytes) !== null;
     const isJson = bytes.length <= SHOWN_BYTES && formatJson(bytes) !== null;
     const views = Object.keys(VIEWS).slice(isJson ? 0 : isText ? 1 : 2);
     const view = views.includes(this.#view) ? this.#view : views[0];
     const facts = [`revision ${formatInt(revision)}`, `version ${formatInt(version)}`,
-      ...(table?.facts ?? [formatBytes(bytes.length), isText ? 'UTF-8' : 'binary']),
+      ...(table?.facts ?? [formatBytes(bytes.length), type ? 'JSON document' : isText ? 'UTF-8' : 'binary']),
       ...(expiry.at ? [`expires at ${formatDateTime(expiry.at)}`] : []),
       ...(expiry.lease ? [`expires with lease ${expiry.lease}`] : []), ...(isStale ? ['stale read: no leader'] : [])];
     const top = [
@@ -317,7 +319,7 @@ export class ValuePane {
     const name = el('input', { id: 'new-name', name: 'key', autocomplete: 'off', spellcheck: 'false', required: true });
     const input = new BytesInput(name, prefix, ESCAPES, (text) => this.#note('bad', text));
     name.addEventListener('input', () => this.#clearConflict());
-    const blank = { bytes: new Uint8Array(), etag: null, expiry: {} };
+    const blank = { bytes: new Uint8Array(), etag: null, expiry: {}, type: undefined };
     const fields = [el('label', { for: 'new-name' }, 'Key'), name, input.toggle];
     this.#openForm('New key', fields, blank, () => input.read() ?? new Uint8Array());
     name.focus();
@@ -331,24 +333,28 @@ export class ValuePane {
   /**
    * @param {string} title
    * @param {HTMLElement[]} fields
-   * @param {Pick<Shown, 'bytes' | 'etag' | 'expiry'>} edited
+   * @param {Pick<Shown, 'bytes' | 'etag' | 'expiry' | 'type'>} edited
    * @param {() => Bytes} keyOf
    */
-  #openForm(title, fields, { bytes, etag, expiry }, keyOf) {
-    const isText = isPlain(bytes);
+  #openForm(title, fields, { bytes, etag, expiry, type }, keyOf) {
+    const isText = type === 'json' || isPlain(bytes);
     const area = el('textarea', { id: 'edited', rows: 10, spellcheck: 'false' });
     area.defaultValue = isText ? required(textOf(bytes)) : toBase64(bytes);
     let sent = '';
     let idempotencyKey = '';
     /** @type {Query} */
     let expiryQuery;
-    const save = async (over = etag, kept = expiry) => {
+    const save = async (over = etag, kept = expiry, replaced = bytes) => {
       const value = this.#parseInput(area.value, isText);
       const key = keyOf();
       const attempt = JSON.stringify([toBase64(key), area.value, over]);
       if (attempt !== sent) [sent, idempotencyKey, expiryQuery] = [attempt, newIdempotencyKey(), expiryParams(kept)];
       if (!value || !key.length) return;
-      await this.#write((db) => put(db, key, value, over, idempotencyKey, expiryQuery), key, key);
+      // A put would turn a document into a string.
+      const edit = { type, remove: { value: textOf(replaced) }, add: { value: area.value } };
+      /** @param {string} db */
+      const send = (db) => (type ? editElement(db, key, edit) : put(db, key, value, over, idempotencyKey, expiryQuery));
+      await this.#write(send, key, key);
     };
     this.#conflictAction = { over: 'Overwrite', recreate: 'Recreate key', isText, keyOf, run: save };
     this.#form = el('form', {
@@ -459,15 +465,15 @@ export class ValuePane {
     const { over, recreate, isText, run } = required(this.#conflictAction);
     const button = this.#formPart('over');
     button.hidden = !(other ? over : recreate);
-    button.onclick = () => run(other?.etag ?? null, expiryOf(other?.body ?? {}));
+    const bytes = other ? bytesOf(other.body, 'value') : new Uint8Array();
+    button.onclick = () => run(other?.etag ?? null, expiryOf(other?.body ?? {}), bytes);
     setText(button, (other ? over : recreate) ?? '');
     if (!other) return;
-    if (other.body.type) {
+    if (other.body.type && other.body.type !== 'json') {
       const text = `Revision ${formatInt(other.body.revision)}, by another client, is a ${other.body.type}.`;
       this.#formPart('other').append(el('p', { class: 'note' }, text));
       return;
     }
-    const bytes = bytesOf(other.body, 'value');
     const view = isText && textOf(bytes) !== null ? 'Text' : 'Base64';
     const visible = truncate(bytes, view);
     const what = `Revision ${formatInt(other.body.revision)}, by another client${view === 'Text' ? '' : ', as base64'}`;
@@ -538,6 +544,7 @@ export class ValuePane {
 function describeFailure(error) {
   if (error.code === 'PRECONDITION_FAILED') {
     const now = error.body.revision;
+    if (now === undefined && error.message.includes('document')) return 'Nothing was changed: it has changed.';
     return `Nothing was changed: ${now ? `the key is now at revision ${now}` : 'the key no longer exists'}.`;
   }
   if (error.isUnknown) return `${error.message} The write may or may not have been applied; it is safe to retry.`;

@@ -15,7 +15,7 @@ NO_RDB_FILE = (
     "`fastkv export --format rdb FILE`"
 )
 NO_REPLICAS = "use `fastkv member add` to add a node, or `fastkv import --follow` to copy from Redis"
-NO_MODULES = "fastkv has no modules. Use FUNCTION LOAD for Lua code"
+NO_MODULES = "fastkv loads no modules. JSON is built in. Use FUNCTION LOAD for Lua code"
 
 
 async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -37,8 +37,8 @@ async def wait_aof(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def list_modules(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """MODULE LIST: return an empty list."""
-    return []
+    """MODULE LIST: name RedisJSON, whose commands are built in, because clients look for it here."""
+    return [{b"name": b"ReJSON", b"ver": 80200, b"path": b"", b"args": []}]
 
 
 async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:

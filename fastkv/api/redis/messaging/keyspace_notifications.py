@@ -33,7 +33,8 @@ NOTIFICATION_PREFIX = b"__key"
 """The prefix that a channel or pattern needs to receive notifications. `PSUBSCRIBE *` does not receive them."""
 KEYSPACE_PREFIX = b"__keyspace@%d__:"
 KEYEVENT_PREFIX = b"__keyevent@%d__:"
-ALL_EVENTS = sum(1 << event for event in EVENT_NAMES)
+EVENT_BITS = {word: 1 << event if event < 64 else 1 for event, word in EVENT_NAMES.items()}
+ALL_EVENTS = sum(set(EVENT_BITS.values()))
 
 
 def _matcher(name: bytes, *, by_pattern: bool) -> Callable[[bytes], object]:
@@ -52,7 +53,7 @@ def watches_for(name: bytes, databases: int, *, by_pattern: bool) -> Iterator[Wa
             if key := prefix.removeprefix(keyspace):
                 yield Watch(key, prefix_end(key) if by_pattern else None, db=db, notifications=ALL_EVENTS)
         elif keyevent.startswith(prefix[: len(keyevent)]) and (
-            events := sum(1 << event for event, word in EVENT_NAMES.items() if covers(keyevent + word))
+            events := sum({bit for word, bit in EVENT_BITS.items() if covers(keyevent + word)})
         ):
             yield Watch(b"", b"", db=db, notifications=events)
 

@@ -144,7 +144,7 @@ def test_the_payloads_of_later_releases_are_read(local, body, version, command, 
 @pytest.mark.parametrize(
     ("body", "named"),
     [
-        (b"\7\1", b"module"),
+        (b"\7\1\0", b"module"),
         (b"\xf5\1x", b"functions"),
         (stream(groups=[group(consumers=())]), b"without a consumer"),
     ],

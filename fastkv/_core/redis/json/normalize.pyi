@@ -1,0 +1,5 @@
+from fastkv._core.redis.json.text import Budget
+
+TOO_DEEP: bytes
+
+def normalize(source: bytes, budget: Budget) -> bytes: ...
