@@ -346,7 +346,9 @@ paths:
           in: query
           description: The number of entries, which may be exceeded by up to 19
           schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
-        - {name: count, in: query, description: Count the keys instead, schema: {type: boolean}}
+        - {name: folders, in: query, description: List only the folders, schema: {type: boolean}}
+        - {name: count, in: query, description: "Count the keys instead, and list limit of them", schema: {type: boolean}}
+        - $ref: "#/components/parameters/Shard"
         - $ref: "#/components/parameters/Consistency"
       responses:
         "200":
@@ -363,14 +365,46 @@ paths:
                         - {type: object, description: A key, required: [type, length, revision]}
                         - {type: object, description: A folder with its prefix, required: [numbered, count, more]}
                   count: {type: integer, minimum: 0}
+                  sample: {type: array, items: {$ref: "#/components/schemas/Key"}}
                   next: {type: string}
                   next_base64: {$ref: "#/components/schemas/Base64"}
                   shard: {type: string, description: Present if other shards have keys too}
                   partial: {const: true, description: Present together with shard}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
         "429": {$ref: "#/components/responses/Overloaded"}
         "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      tags: [keys]
+      operationId: tree_delete
+      summary: Delete a part of the keys that have a prefix or match a pattern
+      parameters:
+        - $ref: "#/components/parameters/Db"
+        - {name: prefix, in: query, description: Required unless there is match, schema: {type: string}}
+        - {name: numbered, in: query, description: Only keys with a digit after the prefix, schema: {type: boolean}}
+        - {name: match, in: query, description: A Redis pattern for the whole key, schema: {type: string}}
+        - {name: type, in: query, schema: {enum: [string, list, hash, set, zset, stream, json]}}
+        - {name: start, in: query, description: The previous part's next, schema: {type: string}}
+        - $ref: "#/components/parameters/Shard"
+      responses:
+        "200":
+          description: One part was deleted. Pass next as start for the following one
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [deleted]
+                properties:
+                  deleted: {type: integer, minimum: 0}
+                  next: {type: string}
+                  next_base64: {$ref: "#/components/schemas/Base64"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
+        "429": {$ref: "#/components/responses/Overloaded"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
   /elements/{key}:
     parameters:
       - $ref: "#/components/parameters/Key"
@@ -394,6 +428,7 @@ paths:
                 type: {enum: [list, hash, set, zset, stream, json]}
                 remove: {type: object, description: An element as GET has listed it}
                 add: {type: object, description: The new element}
+                create: {type: boolean, description: Create the key with this element; it must not exist}
       responses:
         "200":
           description: The collection was changed
@@ -436,6 +471,7 @@ paths:
           description: The first index of a list or a sorted set, negative from the end; or the first ID of a stream
           schema: {type: string}
         - {name: reverse, in: query, description: List in descending order, schema: {type: boolean}}
+        - {name: match, in: query, description: A Redis pattern for fields or members, schema: {type: string}}
         - {name: cursor, in: query, description: The cursor from the previous page, schema: {type: string}}
         - $ref: "#/components/parameters/Consistency"
       responses:
@@ -972,6 +1008,7 @@ paths:
         - {name: start, in: query, description: The first key, schema: {type: string}}
         - {name: end, in: query, description: The key after the last, schema: {type: string}}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 20}}
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200":
           description: One part. Pass next as start for the following one
@@ -988,6 +1025,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
   /cluster/hotkeys:
     get:
       tags: [cluster]
@@ -996,6 +1034,7 @@ paths:
       parameters:
         - {name: seconds, in: query, schema: {type: integer, minimum: 1, maximum: 60, default: 2}}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 20}}
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200":
           description: The keys with the highest rates
@@ -1010,6 +1049,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
   /cluster/slowlog:
     get:
       tags: [cluster]
@@ -1017,6 +1057,7 @@ paths:
       summary: List the slowest recent requests of all nodes and APIs
       parameters:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 20}}
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200":
           description: The slowest first
@@ -1032,6 +1073,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
   /cluster/clients:
     get:
       tags: [cluster]
@@ -1039,6 +1081,7 @@ paths:
       summary: List the connections of all nodes and APIs
       parameters:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 20}}
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200":
           description: First those that buffer the most, then the most recently active
@@ -1054,6 +1097,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
   /cluster/settings:
     get:
       tags: [cluster]
@@ -1130,6 +1174,8 @@ paths:
       tags: [cluster]
       operationId: cluster_overview
       summary: Show a cluster overview, as seen by this node
+      parameters:
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200":
           description: The console's data, with each member's latest report
@@ -1137,6 +1183,7 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/Overview"}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
   /console:
     get:
       tags: [node]
@@ -1152,6 +1199,55 @@ paths:
         "404":
           description: console.enabled is false
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+  /console/session:
+    get:
+      tags: [node]
+      operationId: console_session
+      summary: Tell the console what the user may do (internal)
+      responses:
+        "200":
+          description: The user, the readable prefixes and the shards
+          content: {application/json: {schema: {type: object, required: [user, readable, shards]}}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404":
+          description: console.enabled is false
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+  /console/command:
+    get:
+      tags: [node]
+      operationId: console_commands
+      summary: List the usage of the Redis commands for the console (internal)
+      responses:
+        "200":
+          description: The usage and the summary of each command
+          content: {application/json: {schema: {type: object, required: [commands]}}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404":
+          description: console.enabled is false
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    post:
+      tags: [node]
+      operationId: console_command
+      summary: Run one Redis command for the console (internal)
+      parameters:
+        - $ref: "#/components/parameters/Db"
+        - $ref: "#/components/parameters/Shard"
+      requestBody:
+        required: true
+        content: {application/x-resp: {}}
+      responses:
+        "200":
+          description: The reply in RESP2, which may be an error
+          content: {application/x-resp: {}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404":
+          description: console.enabled is false
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "415":
+          description: The body has another type
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
   /cluster/log:
     get:
       tags: [node]
@@ -1250,6 +1346,11 @@ components:
       in: header
       description: Respond with 307 if the key belongs to another shard, instead of forwarding the request
       schema: {type: string, enum: ["true", "false"], default: "false"}
+    Shard:
+      name: shard
+      in: query
+      description: Execute the request on this shard, instead of that of the node
+      schema: {type: string}
     MemberId:
       name: id
       in: path
@@ -1327,6 +1428,9 @@ components:
       description: Seconds to wait before retrying
       schema: {type: integer}
   responses:
+    ShardNotFound:
+      description: No shard has this name
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Moved:
       description: The key belongs to the shard in the Location header; nothing was done
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}

@@ -234,7 +234,10 @@ class Runtime:
         )  # fmt: skip
         self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
         self.service.work.admit_reply = self._client_memory.admit_reply
-        self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
+        self.http = HttpServer(
+            self.service, config.limits, tracing=self._tracing, encryption=encryption,
+            run_command=self.redis.run_command,
+        )  # fmt: skip
         self.binary = BinaryServer(
             config,
             self.node,

@@ -10,7 +10,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -163,10 +163,29 @@ async def delete_each_key(store: Store, keys: DeleteRange, tally: Tally, *, only
     With `only_old`, spare a key that is deleted and created again meanwhile.
     """
 
-    async def delete_key(key: bytes, record: Record) -> FastKVError | None:
+    def delete_key(key: bytes, record: Record) -> Awaitable[WriteResult | None]:
         request = Delete(key, db=keys.db)
+        return _delete_unless_recreated(store, request, record) if only_old else store.delete(request)
+
+    async def delete_page(page: Page, part: DeleteRange) -> None:
+        tally.revision = max(tally.revision, page.revision)
+        await _count_all([delete_key(key, record) for key, record in page], tally)
+
+    await _delete_pages(store.scan, keys, PAGE_KEYS, delete_page, NO_RETRIES)
+
+
+async def delete_keys(store: Store, keys: Sequence[bytes], db: int, tally: Tally) -> None:
+    """Delete keys, each with its own write. Raise FastKVError at the first page with a failure."""
+    for at in range(0, len(keys), PAGE_KEYS):
+        await _count_all([store.delete(Delete(key, db=db)) for key in keys[at : at + PAGE_KEYS]], tally)
+
+
+async def _count_all(deletions: list[Awaitable[WriteResult | None]], tally: Tally) -> None:
+    """Await concurrent deletions, add them to the tally, and then raise the most serious of their errors."""
+
+    async def count(deletion: Awaitable[WriteResult | None]) -> FastKVError | None:
         try:
-            result = await (_delete_unless_recreated(store, request, record) if only_old else store.delete(request))
+            result = await deletion
         except FastKVError as error:
             tally.is_uncertain |= isinstance(error, OutcomeUnknown)
             return error
@@ -175,14 +194,10 @@ async def delete_each_key(store: Store, keys: DeleteRange, tally: Tally, *, only
             tally.revision = max(tally.revision, result.revision)
         return None
 
-    async def delete_page(page: Page, part: DeleteRange) -> None:
-        tally.revision = max(tally.revision, page.revision)
-        results = await asyncio.gather(*(delete_key(key, record) for key, record in page))
-        if errors := [error for error in results if error is not None]:
-            # A caller may continue after another error, but this write could still be applied after its response.
-            raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
-
-    await _delete_pages(store.scan, keys, PAGE_KEYS, delete_page, NO_RETRIES)
+    results = await asyncio.gather(*map(count, deletions))
+    if errors := [error for error in results if error is not None]:
+        # A caller may continue after another error, but this write could still be applied after its response.
+        raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
 
 
 async def _delete_unless_recreated(store: Store, request: Delete, scanned: Record) -> WriteResult | None:

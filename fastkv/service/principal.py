@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.rate_limit import RateLimiter
@@ -46,6 +47,14 @@ class Caller:
     def owns(self, owner: int) -> bool:
         """Return whether this caller is the user with the id `owner`."""
         return self.grants is not None and self.grants.user_id == owner and not self.revoked
+
+
+class Guest(NamedTuple):
+    """A client whose request one API passes to another, after it has admitted and authenticated that client."""
+
+    caller: Caller
+    address: str
+    db: int
 
 
 UNRESTRICTED = Caller()

@@ -67,6 +67,34 @@ def choose(page: Page, shown: str) -> None:
     page.until(f"document.querySelector('#value h3')?.textContent === {shown!r}")
 
 
+def select(page: Page, selector: str, value: str) -> None:
+    page.until(f"document.querySelector({selector!r})?.options.length")
+    assert page.on(selector, f"(e.value = {value!r}, e.dispatchEvent(new Event('change')), e.value)") == value
+
+
+def fill_in(page: Page, action: str, text: str) -> None:
+    """Open the selected key's dialog `ttl` or `rename`, and submit a text."""
+    page.click(f"#value [data-role={action}]")
+    page.fill("#editor[open] input", text)
+    page.press("Enter")
+
+
+def run_command(page: Page, line: str) -> str:
+    """Run a Redis command in its view, and return the reply as it is shown."""
+    count = page.on("#transcript", "e.children.length")
+    page.fill("#command", line)
+    page.press("Enter")
+    page.until(f"document.querySelector('#transcript').children[{count}]?.querySelector('pre:not(.waiting)')")
+    return page.text("#transcript > :last-child pre")
+
+
+def log_in(page: Page, node: Node, user: str, secret: str) -> None:
+    page.go(f"{node.http_url}/console")
+    page.fill("#login-name", user)
+    page.fill("#login-secret", secret)
+    page.press("Enter")
+
+
 MARKUP = b"<img src=x onerror=alert(document.domain)>"
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import redis
 
-from tests.console.actions import SETTLED, opened
+from tests.console.actions import SETTLED, opened, run_command
 from tests.console.browser import Browser, Page
 from tests.framework.cluster import Node, eventually, running_cluster
 
@@ -24,6 +24,7 @@ VIEWS = {
     "hash": ("keys?key=bull:mail:7", "#value", "order-shipped"),
     "list": ("keys?key=celery", "#value", "shop.tasks"),
     "string": ("keys?key=config/checkout", "#value", "currency"),
+    "command": ("command", "#transcript", "order-shipped"),
     "slowlog": ("diagnosis?report=slowlog", "#report", "leaderboard"),
     "hotkeys": ("diagnosis?report=hotkeys", "#report", "bull:mail:wait"),
     "usage": ("diagnosis?report=usage", "#report", "session:"),
@@ -90,6 +91,8 @@ def visit(page: Page, node: Node, client: redis.Redis, name: str) -> None:
         return text in page.text(selector)
 
     opened(page, node, route)
+    for line in ("HGETALL bull:mail:7", "LLEN bull:mail:7", "TTL lock:nightly-report") if name == "command" else ():
+        run_command(page, line)
     eventually(has_loaded, within_s=60, what=name)
     if route.startswith("keys"):
         page.until(f"{SETTLED} && !document.querySelector('#list').textContent.includes('+ keys')")
@@ -103,6 +106,8 @@ def main() -> None:
     ):  # fmt: skip
         page = browser.open()
         for image, view, width in ("light", "stream", 1280), ("phone", "slowlog", 390), ("dark", "overview", 1280):
+            quota = {"db": 2, "bytes": "1MiB" if view == "overview" else "2MiB"}      # only that picture has a problem
+            assert node.request("POST", "/cluster/quotas", quota)[0] == 200
             page.resize(width, 800, phone=image == "phone")
             page.prefer(prefers_color_scheme="dark" if image == "dark" else "light")
             visit(page, node, client, view)

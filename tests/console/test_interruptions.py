@@ -156,9 +156,9 @@ def test_a_changing_value_keeps_the_focus_and_its_scroll_position(node, client, 
 
 
 @pytest.mark.parametrize(("clicks", "text"), [
-    (["[data-role=edit]", "[type=submit]"], "version 2"),
+    (["[data-role=edit]", "#value [type=submit]"], "version 2"),
     (["[data-role=delete]", "#confirm-yes"], "Deleted."),
-    (["#new-key", "#new-name", "[type=submit]"], "version 1"),
+    (["#new-key", "#new-name", "#value [type=submit]"], "version 1"),
 ])  # fmt: skip
 def test_the_focus_stays_in_the_pane_after_a_write(node, client, page, clicks, text):
     client.set("name", "v")

@@ -277,7 +277,9 @@ def test_a_write_cancels_a_reload_that_would_show_its_conflict_twice(cluster: Cl
     } true""")
     store(node, b"late/read", b"theirs")
     page.until("Boolean(window.held)")
-    assert page.js("(document.querySelector('#confirm-yes').click(), held.aborted)")
+    page.click("#confirm-yes")
+    page.until("held.aborted")
+    assert page.js("held.reason.name") == "AbortError"      # not the request's timeout
     page.until_text(OTHER, "theirs")
 
 

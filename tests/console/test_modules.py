@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from fastkv.api.http.params import percent_decode
-from fastkv.model.shard_map import slot_of
 from tests.console.browser import Browser, Page
 from tests.framework.in_process import running_node
 
@@ -139,7 +138,15 @@ def test_a_search_is_a_prefix_or_a_pattern(modules, typed, prefix, match):
     assert run(modules, "bytes.js", body, typed) == [prefix, match]
 
 
-def test_a_key_has_the_same_slot_as_in_the_node(modules):
-    keys = ["a", "{a}b", "{}a", "x{ä}{b}", "}{", "{{a}}"]
-    body = "return a.map(([key, slots]) => !!m.shardOf([{ slots }], new TextEncoder().encode(key)))"
-    assert run(modules, "cluster.js", body, [(key, f"0-1,{slot_of(key.encode())}") for key in keys]) == [True] * 6
+def test_the_pages_of_shards_merge_into_one_that_skips_and_repeats_nothing(modules):
+    def folder(prefix, count, numbered=False):
+        return {"prefix": prefix, "numbered": numbered, "count": count, "more": False}
+
+    def keys(*names):
+        return [{"key": name, "type": "string"} for name in names]
+
+    body = "const {entries, next} = m.mergePages(a); return [entries, next && new TextDecoder().decode(next)]"
+    one = {"entries": [folder("", 30, True), *keys("a:1", "b"), folder("c:", 5), *keys("d")]}
+    other = {"entries": [*keys("0"), folder("7:", 2), folder("a:", 2), *keys("c:1")], "next": "c:2"}
+    merged = [folder("", 33, True), folder("a:", 3), *keys("b"), folder("c:", 6) | {"more": True}]
+    assert run(modules, "key_search.js", body, [one, other]) == [merged, "c;"]

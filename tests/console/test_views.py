@@ -88,8 +88,8 @@ def test_jobs_do_not_hide_their_queue(shop, page):
     page.press("/")
     listed(page, "", "1,707 keys")
     assert rows(page) == [
-        "bull: 352 keys", "celery list · 150", "celery- 150 keys", "config/ 2 keys", "leaderboard zset · 1,200",
-        "lock:nightly-report string · 8 B", "session: 1,200 keys",
+        "bull: 352 keys", "celery- 150 keys", "config/ 2 keys", "session: 1,200 keys", "celery list · 150",
+        "leaderboard zset · 1,200", "lock:nightly-report string · 8 B",
     ]  # fmt: skip
     for key in "ArrowDown", "ArrowRight", "ArrowRight", "ArrowDown", "Enter":
         page.press(key)
@@ -99,7 +99,7 @@ def test_jobs_do_not_hide_their_queue(shop, page):
     page.press("ArrowDown"), page.press("ArrowDown")
     page.until_text("#value h3", "bull:mail:active")
     page.press("ArrowLeft"), page.press("ArrowLeft")
-    assert rows(page)[2:4] == ["  mail: 306 keys", "celery list · 150"]
+    assert rows(page)[2:4] == ["  mail: 306 keys", "celery- 150 keys"]
 
 
 @pytest.mark.long

@@ -33,6 +33,7 @@ from fastkv.wire.client import (
     encode_log_request,
     encode_scan_request,
 )
+from fastkv.wire.resp import encode_command
 from fastkv.wire.shard_scope import Scope
 from fastkv.wire.shards import Ask, Description
 from fastkv.wire.transactions import encode_lease_argument, encode_transaction, write_step
@@ -98,8 +99,9 @@ class Shards:
         """Send a request, without following a redirect or reading a stream."""
         method, target = request.split()
         with closing(http.client.HTTPSConnection(HOST, node.http_port, context=node.tls, timeout=TIMEOUT_S)) as link:
-            content = None if body is None else json.dumps(body)
-            headers |= {**node.headers, "Content-Type": "application/json"}
+            is_resp = isinstance(body, bytes)
+            content = body if is_resp or body is None else json.dumps(body)
+            headers |= {**node.headers, "Content-Type": "application/x-resp" if is_resp else "application/json"}
             link.request(method, quote(target, "/?&="), content, headers)
             with link.getresponse() as response:
                 is_json = response.headers.get_content_type() == "application/json"
@@ -425,12 +427,16 @@ ROUTES_BY_KEY = {       # the target, the body, and the value on b afterwards
     "GET /groups/{key}": (f"/groups/{STREAM}", None, "1"),
     "GET /watch": (f"/watch?key={ON_B}", None, "1"),
     "POST /txn": ("/txn", {"then": [{"incr": ON_B}]}, "2"),
+    "POST /console/command": ("/console/command", encode_command([b"GET", ON_B.encode()]), "1"),
 }
 REPORTS = "status", "overview", "leader", "nodes", "members", "access", "quotas", "usage", "slowlog", "clients"
 ROUTES_ON_ONE: dict[str, Any] = {       # the target, the body, and the status
     **{f"GET /cluster/{name}": (f"/cluster/{name}", None, 200) for name in (*REPORTS, "settings", "log")},
     **{f"GET /{name}": (f"/{name}", None, 200) for name in ("", "health", "livez", "readyz", "metrics", "console")},
+    **{f"GET /console/{name}": (f"/console/{name}", None, 200) for name in ("session", "command")},
+    "POST /console/command": ("/console/command", encode_command([b"DBSIZE"]), 200),
     "GET /tree": ("/tree", None, 200),
+    "DELETE /tree": ("/tree?prefix=none", None, 200),
     "GET /cluster/hotkeys": ("/cluster/hotkeys?seconds=1", None, 200),
     "POST /cluster/leader": ("/cluster/leader", {"to": "node-9"}, 409),
     "POST /cluster/members": ("/cluster/members", {"id": "node-1", "raft": UNUSED}, 409),

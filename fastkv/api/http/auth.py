@@ -16,6 +16,13 @@ REQUIRED_PERMISSIONS = {b"/metrics": "status", b"/cluster/overview": "status", b
 """The permission required for each path that does not access keys."""
 AUTH_CHALLENGE = b'WWW-Authenticate: Basic realm="fastkv", charset="UTF-8"\r\n'
 """Makes a browser prompt for a user name and password."""
+CONSOLE_HEADER = b"x-fastkv-console"
+"""Marks the requests of the console, which has its own form for the password."""
+
+
+def challenge_for(request: Request) -> bytes:
+    """Return the header of a 401 response. A browser does not prompt for the scheme Bearer."""
+    return b'WWW-Authenticate: Bearer realm="fastkv"\r\n' if CONSOLE_HEADER in request.headers else AUTH_CHALLENGE
 
 
 def authenticate(context: Context, request: Request, handler: Callable[[Context, Request], None]) -> None:
@@ -28,7 +35,7 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
             if caller is None:
                 if reason in RETRYABLE_FAILURES:
                     raise HttpError(503, RETRYABLE_FAILURES[reason].name, reason, headers=RETRY_AFTER)
-                raise HttpError(401, "UNAUTHENTICATED", reason, headers=AUTH_CHALLENGE)
+                raise HttpError(401, "UNAUTHENTICATED", reason, headers=challenge_for(request))
             if caller.rate_limiter is None:
                 _authorize(context, request, handler, caller)
             else:
@@ -45,8 +52,13 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
     context.service.authenticate(credentials, certificate_name, on_result, is_local=request.connection.is_local)
 
 
-def _authorize(context: Context, request: Request, handler: Callable[[Context, Request], None], caller: Caller) -> None:
-    if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):
+def require_permission(path: bytes, caller: Caller) -> None:
+    """Raise HttpError unless the caller has the permission that a path requires."""
+    if (needed := REQUIRED_PERMISSIONS.get(path)) is not None and not caller.has_permission(needed):
         raise HttpError(403, "PERMISSION_DENIED", admin_denied(caller, needed).decode())
+
+
+def _authorize(context: Context, request: Request, handler: Callable[[Context, Request], None], caller: Caller) -> None:
+    require_permission(request.path, caller)
     request.caller = caller
     handler(context, request)

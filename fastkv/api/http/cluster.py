@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from fastkv.api.http.forwarding import forward_if_named
 from fastkv.api.http.params import MAX_REVISION, Params
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import METRICS, NO_STORE, RETRY_AFTER, HttpError
@@ -18,7 +19,8 @@ ENDPOINTS = {
     "GET /kv": "list keys: prefix, start, end, limit, reverse, keys_only, cursor, consistency, revision",
     "DELETE /kv": "delete all keys with a prefix: prefix",
     "GET /tree": "list the folders and keys below a prefix: prefix, numbered, match, type, start, limit, count",
-    "GET /elements/{key}": "list the elements of a Redis collection: start, reverse, limit, cursor, consistency",
+    "DELETE /tree": "delete a part of the keys that match a pattern: prefix, match, type, start",
+    "GET /elements/{key}": "list the elements of a Redis collection: start, reverse, match, limit, cursor, consistency",
     "POST /elements/{key}": "add, replace or remove one element of a Redis collection: JSON {type, remove, add}",
     "GET /groups/{key}": "list the consumer groups of a stream, with their lag and pending entries: limit",
     "GET /lease": "list leases",
@@ -55,6 +57,9 @@ ENDPOINTS = {
     "GET /readyz": "readiness probe",
     "GET /metrics": "Prometheus metrics",
     "GET /console": "web console",
+    "GET /console/session": "for the console: what the user may do",
+    "GET /console/command": "for the console: the usage of the Redis commands",
+    "POST /console/command": "for the console: run one Redis command",
 }
 
 
@@ -84,8 +89,8 @@ def status(context: Context, request: Request) -> None:
 
 def overview(context: Context, request: Request) -> None:
     """Handle `GET /cluster/overview`: report each member's lag, round-trip time and load for the console."""
-    Params(request.query, ())
-    request.respond_json(200, context.service.reports.overview(), headers=NO_STORE)
+    if not forward_if_named(context, request, Params(request.query, ("shard",))):
+        request.respond_json(200, context.service.reports.overview(), headers=NO_STORE)
 
 
 def nodes(context: Context, request: Request) -> None:

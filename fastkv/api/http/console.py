@@ -1,6 +1,6 @@
 """Serves `/console`, a web page that shows the cluster and its keys.
 
-The files in `static/` are read once and served unchanged. The page uses only the public routes of the node that
+The files in `static/` are read once and served unchanged. The page sends requests only to the node that
 serves it. The response headers enforce this: the browser loads nothing from other origins, runs only these scripts,
 never turns text into markup, and does not show the page in another site's frame.
 """
@@ -9,11 +9,16 @@ from __future__ import annotations
 
 import gzip
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
+from fastkv._core.key_set import EVERY_DB
+from fastkv._core.log.command import prefix_end
+from fastkv.api.http.elements import json_fields
 from fastkv.api.http.params import Params
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError
+from fastkv.kv.auth import CHANNELS, Range
+from fastkv.service.principal import Caller
 
 DIRECTORY = Path(__file__).parent / "static"
 TYPES = {
@@ -23,6 +28,7 @@ TYPES = {
     ".svg": b"image/svg+xml",
 }
 PAGE = "index.html"
+MAX_READABLE = 50
 
 HEADERS = (
     b"Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -61,15 +67,54 @@ def _load_files() -> dict[bytes, StaticFile]:
 
 FILES = _load_files()
 """The static files by URL path."""
-BY_PATH = FILES | {b"/console/": _compress(TYPES[".html"], FILES[b"/console"].content.replace(b'="console/', b'="'))}
+_IN_DIRECTORY = _compress(TYPES[".html"], FILES[b"/console"].content.replace(b'="console/', b'="'))
+BY_PATH: dict[bytes, StaticFile] = FILES | {b"/console/": _IN_DIRECTORY}
 """Adds the page with links relative to `/console/`. A redirect would loop behind a proxy that appends the slash."""
+
+
+def require_enabled(context: Context) -> None:
+    """Raise HttpError if the configuration disables the console."""
+    if not context.service.config.console.enabled:
+        raise HttpError(404, "NOT_FOUND", "the console is disabled: console.enabled is false")
+
+
+def session(context: Context, request: Request) -> None:
+    """Handle `GET /console/session`: return what the page needs to start, which requires no permission."""
+    Params(request.query, ())
+    require_enabled(context)
+    service, caller = context.service, request.caller
+    fields = "name", "state", "leader", "slots"
+    shards = [{name: shard[name] for name in fields} for shard in service.shards.summarize()]
+    body = {
+        "user": caller.name,
+        "may_see_status": caller.has_permission("status"),
+        "readable": None if caller.may_read_everything else _readable(caller),
+        "console_writes": service.config.console.writes,
+        "database_limit": context.limits.databases,
+        "cluster": service.config.cluster.name,
+        "shards": shards,
+    }
+    request.respond_json(200, body, headers=NO_STORE)
+
+
+def _readable(caller: Caller) -> list[dict[str, object]]:
+    """Return the first of the prefixes and single keys that a user may read. `db` is None for all databases."""
+    found: list[dict[str, object]] = []
+    for start, end, *rest in cast("tuple[Range, ...]", caller.read_ranges or ())[:MAX_READABLE]:
+        db = rest[0] if rest else 0
+        if db == CHANNELS:
+            continue
+        if end == prefix_end(start):
+            found.append({"db": None if db == EVERY_DB else db, **json_fields(prefix=start)})
+        elif end == start + b"\0":
+            found.append({"db": None if db == EVERY_DB else db, **json_fields(key=start)})
+    return found
 
 
 def page(context: Context, request: Request) -> None:
     """Handle `GET /console` and its static files."""
     Params(request.query, ("db",))      # the page reads it
-    if not context.service.config.console.enabled:
-        raise HttpError(404, "NOT_FOUND", "the console is disabled: console.enabled is false")
+    require_enabled(context)
     content_type, content, gzipped = BY_PATH[request.path]
     headers = HEADERS
     if _accepts_gzip(request.headers.get(b"accept-encoding", b"")):

@@ -74,7 +74,7 @@ def _delete_each_key(context: Context, request: Request, keys: DeleteRange, tall
         elif tally.outcome is Outcome.NOT_DONE:
             request.fail(error_from_exception(error))
         else:
-            request.fail(_partly_done(tally.deleted, str(error), _counts(tally), is_uncertain=True))
+            request.fail(partly_done(tally.deleted, str(error), _counts(tally), is_uncertain=True))
 
     access = context.service.cross_shard.local_access(identity_of(request))
     spawn(context, request, delete_each_key(access, keys, tally), respond)
@@ -99,7 +99,7 @@ def _respond_for_shards(deletion: RangeDeletion, own_name: str, request: Request
         request.fail(error_from_exception(errors[0]))
     else:
         is_uncertain = Outcome.UNKNOWN in outcomes
-        failure = _partly_done(total.deleted, deletion.describe_failures(), fields, is_uncertain=is_uncertain)
+        failure = partly_done(total.deleted, deletion.describe_failures(), fields, is_uncertain=is_uncertain)
         if any(isinstance(each, TooManyKeys) for each in errors):       # the shard has stored that result
             failure = HttpError(504, failure.code, f"{failure.message} without Idempotency-Key", fields=fields)
         request.fail(failure)
@@ -114,6 +114,7 @@ def _shard_json(tally: Tally) -> dict[str, object]:
     return {"outcome": tally.outcome.value, **_counts(tally), **error}
 
 
-def _partly_done(deleted: int, cause: str, fields: dict[str, object], *, is_uncertain: bool) -> HttpError:
+def partly_done(deleted: int, cause: str, fields: dict[str, object], *, is_uncertain: bool) -> HttpError:
+    """Return the error of a deletion that has stopped half-way."""
     message = f"{deleted} keys were deleted{', possibly more' if is_uncertain else ''}: {cause}; retry the request"
     return HttpError(504, "PARTLY_DONE", message, fields=fields)

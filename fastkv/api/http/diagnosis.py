@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from fastkv.api.http.body_parser import parse_json_object
+from fastkv.api.http.forwarding import forward_if_named
 from fastkv.api.http.members import submit
 from fastkv.api.http.params import Params
 from fastkv.api.http.request import Context, Request
@@ -19,21 +20,26 @@ PARAMS: dict[str, tuple[str, ...]] = {
     "settings": (),
 }
 """The parameters of `GET /cluster/NAME`."""
+FORWARDED: tuple[str, ...] = ("usage", "hotkeys", "slowlog", "clients")
+"""The reports that also have the parameter `shard`."""
 KEY_PARAMS = ("prefix", "start", "end")
 
 
 def report(context: Context, request: Request) -> None:
     """Handle a GET of one of the reports in PARAMS."""
     action = request.path.rpartition(b"/")[2].decode()
-    params = Params(request.query, PARAMS[action])
+    allowed = (*PARAMS[action], "shard") if action in FORWARDED else PARAMS[action]
+    params = Params(request.query, allowed)
+    request.has_waited = action == "hotkeys"
+    if forward_if_named(context, request, params):
+        return
     command: dict[str, Any] = {"do": action}
     for name in filter(params.text, PARAMS[action]):
         if name in KEY_PARAMS:
             set_bytes(command, name, params.text(name))
         else:
             command[name] = params.integer(name, 0, low=0, high=1 << 31)
-    request.has_waited = action == "hotkeys"
-    submit(context, request, command, PARAMS[action])
+    submit(context, request, command, allowed)
 
 
 def configure(context: Context, request: Request) -> None:

@@ -29,14 +29,16 @@ FIELDS: dict[str, dict[str, tuple[str, ...]]] = {
 }
 
 SCRIPT = b"""
-local key, call, kind, removes, old, old_value, adds, new, new_value = KEYS[1], redis.call, unpack(ARGV)
+local key, call = KEYS[1], redis.call
+local kind, removes, old, old_value, adds, new, new_value, creates = unpack(ARGV)
 removes, adds = removes == '1', adds == '1'
 local stored = call('TYPE', key).ok
+if creates and stored ~= 'none' then return {err = 'CONFLICT the key already exists'} end
 if kind == 'json' and (stored == 'ReJSON-RL' or stored == 'none') then
     if (call('JSON.GET', key) or '') ~= old then return {err = 'CONFLICT the document has changed'} end
     return adds and call('JSON.SET', key, '$', new) or call('DEL', key)
 end
-if stored ~= kind then return {err = stored == 'none' and 'ERR no such key' or 'WRONGTYPE'} end
+if stored ~= kind and not creates then return {err = stored == 'none' and 'ERR no such key' or 'WRONGTYPE'} end
 
 local function find(name)
     if kind == 'set' then return call('SISMEMBER', key, name) == 1 and '' end
@@ -76,13 +78,18 @@ def edit(context: Context, request: Request) -> None:
     key, db = key_from_path(request.path[len(PREFIX) :]), Params(request.query, ("db",)).db(context.limits.databases)
     if b"idempotency-key" in request.headers or b"if-match" in request.headers:
         invalid('this route supports neither Idempotency-Key nor If-Match; "remove" is its condition')
-    body = parse_json_object(request.body, {"type", "remove", "add"})
-    if (kind := str(body.get("type"))) not in FIELDS or len(body) == 1:
+    body = parse_json_object(request.body, {"type", "remove", "add", "create"})
+    creates = body.get("create", False)
+    if (kind := str(body.get("type"))) not in FIELDS or body.keys().isdisjoint(("remove", "add")):
         invalid(f'the body needs a "type" ({", ".join(FIELDS)}), and "remove", "add" or both')
+    if type(creates) is not bool or (creates and "remove" in body):
+        invalid('"create" must be true or false, and excludes "remove"')
     words = [b"EVAL", SCRIPT, b"1", key, kind.encode()]
     for action, names in FIELDS[kind].items():
         cells = [_cell(body[action], action, name) for name in names if action in body]
         words += [b"%d" % bool(cells), *cells, b"", b""][:3]
+    if creates:
+        words.append(b"1")
 
     def done(request: Request, reply: CommandReply | Failure) -> None:
         if isinstance(reply, Failure):

@@ -28,7 +28,7 @@ from fastkv.service.results import Failure
 from fastkv.wire.resp import parse_reply
 
 PREFIX = b"/elements/"
-PARAMS = ("cursor", "start", "reverse", "limit", "consistency", "db")
+PARAMS = ("cursor", "start", "reverse", "match", "limit", "consistency", "db")
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
 PAGE_BYTES = 1 << 20
@@ -37,7 +37,11 @@ WHOLE_HASH_FIELDS = 128
 """A hash of up to this size may exceed `limit`, as a set does."""
 
 _LENGTH_COMMANDS = {"list": b"LLEN", "hash": b"HLEN", "set": b"SCARD", "zset": b"ZCARD", "stream": b"XLEN"}
-_CURSOR = re.compile(rb"(hash|set):[0-9]{1,18}|((list|zset):[0-9]{1,18}|stream:[0-9]{1,20}-[0-9]{1,20})(:reverse)?")
+_SCAN_COMMANDS = {"hash": b"HSCAN", "set": b"SSCAN", "zset": b"ZSCAN"}
+_CURSOR = re.compile(
+    rb"(hash|set):[0-9]{1,18}|(hash|set|zset):[0-9]{1,18}:match"
+    rb"|((list|zset):[0-9]{1,18}|stream:[0-9]{1,20}-[0-9]{1,20})(:reverse)?"
+)
 _INDEX = re.compile(rb"-?[0-9]{1,18}")
 _STARTS = {"list": _INDEX, "zset": _INDEX, "stream": re.compile(rb"[0-9]{1,20}(-[0-9]{1,20})?")}
 """The types that have an order, with the form of `start`."""
@@ -52,10 +56,17 @@ def list_elements(context: Context, request: Request) -> None:
     if cursor and not _CURSOR.fullmatch(cursor):
         invalid(_INVALID_CURSOR)
     start, reverse = params.text("start").strip(), params.boolean("reverse")
+    pattern = params.text("match")
     types = tuple(_LENGTH_COMMANDS)
+    if pattern and (start or reverse):
+        invalid("'match' excludes 'start' and 'reverse', because it finds elements in no order")
+    if cursor and bool(pattern) != cursor.endswith(b":match"):
+        invalid("'match' must be the same for all pages")
     if cursor:
         key_type, start, *direction = cursor.split(b":")
-        types, reverse = (key_type.decode(),), bool(direction)
+        types, reverse = (key_type.decode(),), direction == [b"reverse"]
+    elif pattern:
+        types = tuple(_SCAN_COMMANDS)
     elif start or reverse:
         types = tuple(name for name, form in _STARTS.items() if not start or form.fullmatch(start))
     require_slot(context, key)
@@ -66,6 +77,7 @@ def list_elements(context: Context, request: Request) -> None:
         types=types,
         start=start,
         reverse=reverse,
+        pattern=pattern,
         has_cursor=bool(cursor),
         limit=params.integer("limit", DEFAULT_LIMIT, low=1, high=MAX_LIMIT),
         stale=params.consistency() == Consistency.STALE_READ,
@@ -83,6 +95,8 @@ class _PageRead:
     start: bytes
     """Empty for the first element, or with `reverse` the last."""
     reverse: bool
+    pattern: bytes
+    """If not empty, the page has the matching ones among about `limit` elements."""
     has_cursor: bool
     limit: int
     stale: bool
@@ -98,9 +112,9 @@ class _PageRead:
         if key_type == "stream":    # the additional entry is the next page's first
             name, first, last = (b"XREVRANGE", b"+", b"-") if self.reverse else (b"XRANGE", b"-", b"+")
             return [name, self.key, self.start or first, last, b"COUNT", b"%d" % (self.limit + 1)]
-        if key_type in ("hash", "set"):
-            name = b"HSCAN" if key_type == "hash" else b"SSCAN"
-            return [name, self.key, self.start or b"0", b"COUNT", b"%d" % self.limit]
+        if key_type in ("hash", "set") or self.pattern:
+            options = [b"COUNT", b"%d" % self.limit, *([b"MATCH", self.pattern] if self.pattern else [])]
+            return [_SCAN_COMMANDS[key_type], self.key, self.start or b"0", *options]
         positions = [self.key, *(b"%d" % index for index in self._indexes())]
         return [b"LRANGE", *positions] if key_type == "list" else [b"ZRANGE", *positions, b"WITHSCORES"]
 
@@ -139,12 +153,15 @@ class _PageRead:
             invalid(_INVALID_CURSOR if self.has_cursor else self._describe_start(key_type))
         length, found = parse_reply(replies[at]), parse_reply(replies[at + 1])
         elements, following = self._elements(key_type, length, found)
-        cursor = f"{key_type}:{following}{':reverse' * self.reverse}" if following else None
+        mode = ":match" if self.pattern else ":reverse" * self.reverse
+        cursor = f"{key_type}:{following}{mode}" if following else None
         page = {"type": key_type, "length": length, "elements": elements, "cursor": cursor}
         return json_fields(key=self.key) | page
 
     def _describe_start(self, key_type: str) -> str:
-        """Return why `start` or `reverse` is invalid for a type."""
+        """Return why `start`, `reverse` or `match` is invalid for a type."""
+        if self.pattern:
+            return f"'match' needs a hash, a set or a zset, but the key holds a {key_type}"
         if key_type not in _STARTS:
             return f"a {key_type} has no order; omit 'start' and 'reverse'"
         form = "an ID such as 1700000000000-0" if key_type == "stream" else "an index such as 100 or -1"
@@ -162,10 +179,9 @@ class _PageRead:
             return _field_values(flat), cursor
         if key_type == "set":
             return [json_fields(member=member) for member in found[1]], int(found[0])
-        if key_type == "list":
-            items = [json_fields(value=value) for value in found]
-        else:
-            items = [{**json_fields(member=member), "score": _score(score)} for member, score in _pairs(found)]
+        if self.pattern:
+            return _scored(found[1]), int(found[0])
+        items = [json_fields(value=value) for value in found] if key_type == "list" else _scored(found)
         low = self._indexes()[0]
         first = max(0, length + low) if low < 0 else low
         items = [{"position": at, **item} for at, item in enumerate(items, first)]
@@ -195,6 +211,10 @@ def json_fields(**named: bytes) -> dict[str, Any]:
 
 def _field_values(flat: list[bytes]) -> list[dict[str, Any]]:
     return [json_fields(field=field, value=value) for field, value in _pairs(flat)]
+
+
+def _scored(flat: list[bytes]) -> list[dict[str, Any]]:
+    return [{**json_fields(member=member), "score": _score(score)} for member, score in _pairs(flat)]
 
 
 def _score(text: bytes) -> float | str:

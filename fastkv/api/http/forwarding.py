@@ -1,4 +1,4 @@
-"""Sends a request to the shard that has its key, and relays the response. See docs/adr/0112.
+"""Sends a request to the shard that has its key or that it names, and relays the response. See docs/adr/0112.
 
 The other shard runs the ordinary handler (`api/binary/http_requests.py`), and never forwards the request again. If the
 slot has moved on, or a stream is interrupted, this node sends the request again from the stream's position.
@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Callable
+from functools import partial
 
-from fastkv.api.http.auth import AUTH_CHALLENGE
+from fastkv.api.http.auth import challenge_for
 from fastkv.api.http.cross_shard import identity_of
 from fastkv.api.http.long_poll import MAX_WAIT_S
-from fastkv.api.http.params import wants_redirect
+from fastkv.api.http.params import Params, excerpt, wants_redirect
 from fastkv.api.http.protocol import OUTPUT_HIGH_BYTES
 from fastkv.api.http.redirect import redirect
 from fastkv.api.http.request import Context, Request
@@ -30,10 +32,13 @@ from fastkv.errors import (
     Unsupported,
     WatchEnded,
 )
+from fastkv.service.cross_shard.access import RemoteAccess
+from fastkv.service.cross_shard.identity import Identity
 from fastkv.wire.http import HttpPart, HttpRequest, Next
 from fastkv.wire.shards import moved_slot
 
 RETRY_S = 0.1
+MAX_SHARD_NAME_CHARS = 255
 SLOW_OPS = frozenset({"scan", "delete_prefix"})
 """A scan may first wait for a frozen node that has its view, and a deletion may proceed key by key."""
 FORWARDED_HEADERS = (
@@ -47,11 +52,24 @@ def reroute(context: Context, request: Request, moved: HttpError) -> None:
     """Forward a request that this shard has refused with MOVED, or redirect it if the client prefers that."""
     slot = moved_slot(moved.message)
     if slot is not None and not wants_redirect(request.headers):
-        Forwarding(context, request, slot, moved).start()
+        Forwarding(context, request, partial(context.service.cross_shard.owner_of, slot), moved).start()
     elif request.streaming:
         end_watch(request, moved)
     else:
         redirect(context.service, request, moved)
+
+
+def forward_if_named(context: Context, request: Request, params: Params) -> bool:
+    """Forward a request whose parameter `shard` names another shard, and return whether that is the case."""
+    service = context.service
+    name = excerpt(params.text("shard"), MAX_SHARD_NAME_CHARS)
+    if not name or name == service.shards.local.name:
+        return False
+    if request.is_forwarded or not service.cross_shard.knows(name):
+        raise HttpError(404, "NOT_FOUND", f"shard {name!r} not found; GET /cluster/overview lists the shards")
+    request.shard = name
+    Forwarding(context, request, partial(service.cross_shard.named, name), None).start()
+    return True
 
 
 class Forwarding:
@@ -61,11 +79,14 @@ class Forwarding:
     order, and a connection holds one forwarded response at a time.
     """
 
-    def __init__(self, context: Context, request: Request, slot: int, moved: HttpError) -> None:
+    def __init__(
+        self, context: Context, request: Request, find: Callable[[Identity], RemoteAccess], moved: HttpError | None
+    ) -> None:
         self._service = context.service
         self._request = request
-        self._slot = slot
-        self._moved = moved.with_traceback(None)        # the frames refer to the request
+        self._find_shard = find
+        self._moved = moved and moved.with_traceback(None)      # the frames refer to the request
+        """This shard's refusal, or None if the request names its shard."""
         self._patience_s = context.limits.request_timeout_ms / 1000
         self._unsent_limit_bytes = OUTPUT_HIGH_BYTES + context.limits.watch_bytes
         self._task: asyncio.Task[None] | None = None
@@ -152,7 +173,7 @@ class Forwarding:
 
     async def _send(self) -> None:
         request = self._request
-        owner = self._service.cross_shard.owner_of(self._slot, identity_of(request))
+        owner = self._find_shard(identity_of(request))
         self._shard = owner.name
         waited_s = time.perf_counter() - request.started if self._may_wait else MAX_WAIT_S
         forwarded = HttpRequest(
@@ -202,14 +223,14 @@ class Forwarding:
         """Respond to a request that got no response of the other shard's handler."""
         self._task = None
         request = self._request
-        if self._needs_direct_connection(error) and not request.streaming:
+        if self._moved and self._needs_direct_connection(error) and not request.streaming:
             redirect(self._service, request, self._moved)
             return
         failure = error_from_exception(error)
         if isinstance(error, Moved):
-            failure = HttpError(503, error.code, self._moved.message, headers=RETRY_AFTER)
+            failure = HttpError(503, error.code, (self._moved or failure).message, headers=RETRY_AFTER)
         elif isinstance(error, Unauthenticated):
-            failure.headers = AUTH_CHALLENGE
+            failure.headers = challenge_for(request)
         elif isinstance(error, NotDone | OutcomeUnknown):
             failure.message = f"shard {self._shard}: {failure.message}"
         if request.key and not request.is_safe:

@@ -56,6 +56,7 @@ _KNOWN_HEADERS: Final = frozenset(
         b"tracestate",
         b"transfer-encoding",
         b"upgrade",
+        b"x-fastkv-console",
         b"x-fastkv-redirect",
     }
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote
@@ -29,7 +29,7 @@ from fastkv.api.http.responses import (
 from fastkv.api.memory_costs import REQUEST_BYTES, strings_bytes
 from fastkv.config import Limits
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import Caller
+from fastkv.service.principal import Caller, Guest
 from fastkv.service.request_metrics import RequestMetrics
 
 log = logging.getLogger(__name__)
@@ -41,12 +41,14 @@ LARGE_TXN_BYTES = 16 << 10
 """A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
 SERIAL_OP = "etcd"
 """The operation of the etcd gateway's requests, which take several iterations to parse, and so run one at a time."""
-LONG_OPS = frozenset({"usage", "tree", "defrag"})
+LONG_OPS = frozenset({"usage", "tree", "tree_delete", "defrag"})
 """The operations that are slow by design, which the slow log leaves out."""
 FORWARD_OP = "forward"
 """The operation label of a request that this node has forwarded. The other shard counts it under its own label."""
 
 T = TypeVar("T")
+RunCommand = Callable[[Guest, list[bytes]], Awaitable[bytes]]
+"""Executes a Redis command, and returns its reply."""
 
 
 class Context(NamedTuple):
@@ -54,6 +56,7 @@ class Context(NamedTuple):
 
     service: NodeService
     limits: Limits
+    run_command: RunCommand | None = None
 
 
 class RequestTracer(Protocol):

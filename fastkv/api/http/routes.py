@@ -9,7 +9,9 @@ from typing import Final, NamedTuple
 from fastkv.api.http import (
     cluster,
     console,
+    console_command,
     consumer_groups,
+    delete_matching,
     delete_range,
     diagnosis,
     element_edits,
@@ -22,7 +24,7 @@ from fastkv.api.http import (
     txn,
     watch,
 )
-from fastkv.api.http.auth import authenticate
+from fastkv.api.http.auth import authenticate, require_permission
 from fastkv.api.http.params import wants_redirect
 from fastkv.api.http.queued import handle_in_turn
 from fastkv.api.http.rate_limits import within_limits
@@ -95,7 +97,10 @@ ROUTES: dict[bytes, Route] = {
         GET=("scan", scan.list_keys, Scope.KEY | Scope.ONE | Scope.ALL),
         DELETE=("delete_prefix", delete_range.delete_prefix, Scope.KEY | Scope.ALL),
     ),
-    b"/tree": _route(GET=("tree", tree.list_tree, Scope.ONE)),
+    b"/tree": _route(
+        GET=("tree", tree.list_tree, Scope.ONE),
+        DELETE=("tree_delete", delete_matching.delete_part, Scope.ONE),
+    ),
     b"/lease": _route(
         GET=("leases", leases.leases, Scope.ALL),
         POST=("lease", leases.grant, Scope.REFUSED),
@@ -132,8 +137,15 @@ ROUTES: dict[bytes, Route] = {
     b"/livez": _route(GET=("livez", cluster.livez, Scope.ONE)),
     b"/readyz": _route(GET=("readyz", cluster.readyz, Scope.ONE)),
     b"/metrics": _route(GET=("metrics", cluster.metrics, Scope.ONE)),
+    b"/console/session": _route(GET=("console_session", console.session, Scope.ONE)),
+    b"/console/command": _route(
+        GET=("console_commands", console_command.list_commands, Scope.ONE),
+        POST=("console_command", console_command.run, Scope.KEY | Scope.ONE),
+    ),
     **dict.fromkeys(console.BY_PATH, _route(GET=("console", console.page, Scope.ONE))),
 }
+NAMED_SHARD_OPS: Final = frozenset({"tree", "tree_delete", "cluster_overview", *diagnosis.FORWARDED})
+"""The operations that are not routed by key, but have the parameter `shard`."""
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """Health probes. Load balancers and orchestrators call these without authenticating."""
 
@@ -184,7 +196,7 @@ def handle(context: Context, request: Request) -> None:
             reject_cross_origin(request.headers)
         if b"x-fastkv-redirect" in request.headers:
             wants_redirect(request.headers)     # an invalid value must fail for the keys of this shard too
-        if request.path in PROBES:
+        if request.path in PROBES or request.path in console.BY_PATH:     # a browser does not retry the page's files
             handler(context, request)
             return
         limiter = context.service.addresses.of(request.connection.network)
@@ -210,9 +222,12 @@ def handle_forwarded(context: Context, request: Request) -> None:
     try:
         route = _find(request.path)
         method = None if route is None else route.methods.get(request.method)
-        if method is None or Scope.KEY not in method.scope:
-            raise HttpError(400, "INVALID_REQUEST", "only a request that is routed by key can be forwarded")
+        if method is None or not (Scope.KEY in method.scope or method.op in NAMED_SHARD_OPS):
+            raise HttpError(400, "INVALID_REQUEST", "only a request that is routed by key or by shard can be forwarded")
         request.op = method.op
+        if method.scope is Scope.ONE:
+            request.shard = context.service.shards.name
+        require_permission(request.path, request.caller)
         method.handler(context, request)
     except HttpError as error:
         request.fail(error)

@@ -8,10 +8,11 @@ from email.utils import formatdate
 
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import console
+from fastkv.api.http.auth import CONSOLE_HEADER
 from fastkv.api.http.forwarding import reroute
 from fastkv.api.http.parser import BodyBudget
 from fastkv.api.http.protocol import HttpProtocol, State
-from fastkv.api.http.request import Context, Request, RequestTracer
+from fastkv.api.http.request import Context, Request, RequestTracer, RunCommand
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 from fastkv.api.http.routes import PROBES, handle, handle_forwarded
 from fastkv.api.receive_budget import ReceiveBudget
@@ -42,7 +43,7 @@ class HttpServer:
     API = "HTTP"
     MONITORING_PATHS = frozenset({*PROBES, *console.FILES, b"/metrics"})
     ADMINISTRATIVE_PREFIXES: tuple[bytes, ...] = (b"/cluster/", b"/defrag")
-    """Both are served beyond `limits.connections`."""
+    """Both, and the requests of the console, are served beyond `limits.connections`."""
 
     def __init__(
         self,
@@ -52,6 +53,7 @@ class HttpServer:
         tracing: RequestTracer | None = None,
         encryption: NodeTls | None = None,
         receive_budget: ReceiveBudget | None = None,
+        run_command: RunCommand | None = None,
     ) -> None:
         self.limits = limits
         self.requests = RequestMetrics()
@@ -66,7 +68,7 @@ class HttpServer:
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""
         self.date_line = _date_line()
         """The Date header line, refreshed every tick."""
-        self._context = Context(service, limits)
+        self._context = Context(service, limits, run_command)
         self._encryption = encryption
         self._server: Listener | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -161,7 +163,7 @@ class HttpServer:
         connection = request.connection
         if connection not in self.limit.reserve or request.path in self.MONITORING_PATHS:
             return True
-        if request.path.startswith(self.ADMINISTRATIVE_PREFIXES):
+        if request.path.startswith(self.ADMINISTRATIVE_PREFIXES) or CONSOLE_HEADER in request.headers:
             self.limit.protect(connection)
         elif not self.limit.admit(connection):
             assert isinstance(connection, HttpProtocol)

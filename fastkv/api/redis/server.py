@@ -20,6 +20,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
 from fastkv.api.receive_budget import ReceiveBudget
+from fastkv.api.redis import single_command
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
@@ -43,7 +44,7 @@ from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.rdb.target import parse_target
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import ANONYMOUS, Caller
+from fastkv.service.principal import ANONYMOUS, Caller, Guest
 from fastkv.service.request_metrics import OTHER, REDIS_ROWS
 from fastkv.service.slices import SMALL_STEPS, pause, release_in_slices
 from fastkv.wire.peer_requests import ClientCommand
@@ -123,6 +124,7 @@ class RedisServer:
         """Metrics of slow-path commands. The compiled connections count fast-path commands themselves."""
         self.stats = self._clients.stats
         self.connections: dict[RedisConnection, Session] = {}
+        self._guests: dict[RedisConnection, Guest] = {}
         self.on_disconnect: Callable[[Session], object] = lambda session: None
 
     async def start(self, host: str, port: int) -> None:
@@ -142,6 +144,15 @@ class RedisServer:
         transport.set_protocol(connection)
         connection.connection_made(transport)
         connection.feed(received)
+
+    async def run_command(self, guest: Guest, arguments: list[bytes]) -> bytes:
+        """Execute one command for the client of another API; see `single_command.execute`."""
+        connection = self._create_connection()
+        self._guests[connection] = guest
+        try:
+            return await single_command.execute(lambda: connection, arguments)
+        finally:
+            del self._guests[connection]
 
     def report(self) -> dict[str, Any]:
         """Return what the peers need to agree on a master."""
@@ -219,11 +230,19 @@ class RedisServer:
         self._clients.script_messages.start()
         connection.session = session
         self._observe(connection, session)
-        self.limit.add(connection, lambda: session.caller is not ANONYMOUS)
+        guest = self._guests.get(connection)
+        if guest is None:
+            self.limit.add(connection, lambda: session.caller is not ANONYMOUS)
         if not self._ticking:
             self._tick()
         if self._cluster_port_closed if session.info.on_cluster_port else self._closing:
             connection.abort()
+        elif guest is not None:
+            session.info.peer = guest.address
+            session.info.name = b"console"
+            session.state.select(guest.db)
+            session.set_caller(guest.caller)
+            self._prepare_next(session)
         elif session.info.on_sentinel_port and self._clients.masters.is_out_of_service:
             connection.abort()      # Lettuce tries the next sentinel only if it cannot connect
         elif self._config.tls.verify_clients and not session.certificate:

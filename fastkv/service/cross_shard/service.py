@@ -10,7 +10,7 @@ from fastkv._core.codes import Consistency
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
 from fastkv.config import NodeConfig
-from fastkv.errors import Moved, PermissionDenied
+from fastkv.errors import Moved, PermissionDenied, Unavailable
 from fastkv.model.shard_map import ALL_SLOTS, Shard, slot_of_range
 from fastkv.service.authentication import Authenticator
 from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
@@ -71,6 +71,17 @@ class CrossShardService:
             if shard.nodes and shard.owns(slot):
                 return self._remote_access(identity, shard)
         raise Moved(f"this node does not know the shard of slot {slot} yet")
+
+    def knows(self, name: str) -> bool:
+        """Return whether another shard has this name."""
+        return any(shard.name == name for shard in self._shards.topology.nearby)
+
+    def named(self, name: str, identity: Identity) -> RemoteAccess:
+        """Return a client's access to another shard. Raise Unavailable if this node knows none of its nodes."""
+        for shard in self._shards.topology.nearby:
+            if shard.nodes and shard.name == name:
+                return self._remote_access(identity, shard)
+        raise Unavailable(f"this node knows no node of shard {name}")
 
     async def delete(self, identity: Identity, deletion: RangeDeletion) -> None:
         """Complete a deletion on all shards. Its tallies have the results and the errors."""

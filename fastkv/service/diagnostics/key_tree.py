@@ -43,6 +43,11 @@ class Entry:
     has_more: bool = False
     """Whether `count` is only a lower bound."""
 
+    @property
+    def is_folder(self) -> bool:
+        """Whether it may have several keys. A folder with a single key is shown as that key."""
+        return self.count > 1 or self.has_more
+
 
 def range_of(prefix: bytes, *, is_numbered: bool) -> tuple[bytes, bytes]:
     """Return the start and the end of a folder."""
@@ -52,13 +57,20 @@ def range_of(prefix: bytes, *, is_numbered: bool) -> tuple[bytes, bytes]:
 class Level:
     """Builds about `limit` entries of a folder from its keys, which must be added in order."""
 
-    def __init__(self, prefix: bytes, limit: int, *, is_numbered: bool) -> None:
+    def __init__(self, prefix: bytes, limit: int, *, is_numbered: bool, only_folders: bool = False) -> None:
         self._prefix, self._limit, self._is_numbered = prefix, limit, is_numbered
+        self._only_folders = only_folders
+        self._has_dropped_keys = False
         self._group: Entry | None = None
         """The folder that replaces the entries from `_group_at` if they become too many."""
         self._group_at = 0
         self._key_bytes = 0
         self.entries: list[Entry] = []
+
+    @property
+    def result(self) -> list[Entry]:
+        """The entries of the page."""
+        return [entry for entry in self.entries if entry.is_folder or not self._only_folders]
 
     @property
     def skip_to(self) -> bytes:
@@ -73,6 +85,8 @@ class Level:
             last.count += not last.has_more
             return True
         if self._group is None or key >= self._group.end:      # a page that ended within it would repeat keys
+            if self._only_folders:
+                self._drop_keys()
             if len(self.entries) >= self._limit or self._key_bytes >= PAGE_BYTES:
                 return False
             self._group, self._group_at = self._group_of(found), len(self.entries)
@@ -84,11 +98,26 @@ class Level:
 
     def interrupt(self, position: bytes) -> bytes:
         """End the page although the keys from `position` were not examined. Return the start of the next page."""
+        if self._has_dropped_keys and not self.skip_to:     # the last group may not be a folder, so it is read again
+            position = self.entries[self._group_at].first[0]
+            del self.entries[self._group_at :]
+            return position
         if self._group is not None and position < self._group.end:
             self._fold(self._group)
         if self.entries and position < self.entries[-1].end:
             self.entries[-1].has_more = True
         return max(position, self.skip_to)
+
+    def _drop_keys(self) -> None:
+        """Keep only the folders of the last group, which is complete."""
+        group = self.entries[self._group_at :]
+        del self.entries[self._group_at :]
+        for entry in group:
+            if entry.is_folder:
+                self.entries.append(entry)
+            else:
+                self._key_bytes -= len(entry.first[0])
+                self._has_dropped_keys = True
 
     def _folder_of(self, found: Measured, name: re.Pattern[bytes]) -> Entry | None:
         if (matched := name.match(found[0], len(self._prefix))) is None:
@@ -139,17 +168,16 @@ class KeySearch:
             await pause()
         return None
 
-    async def count(self, position: bytes) -> tuple[int, bytes | None]:
-        """Count some of the keys from `position`. Also return the start of the rest, if there may be one."""
-        count, deadline_s = 0, time.monotonic() + self.part_s
+    async def visit(self, position: bytes, on_keys: Callable[[list[Measured]], Awaitable[None]]) -> bytes | None:
+        """Pass `on_keys` some of the keys from `position`. Return the start of the rest, if there may be one."""
+        deadline_s = time.monotonic() + self.part_s
         while keys := await self.read(position):
-            async for some in self._slices(keys):
-                count += len(self._select(some))
+            await on_keys([found async for some in self._slices(keys) for found in self._select(some)])
             position = keys[-1][0] + b"\0"
             if time.monotonic() >= deadline_s:
-                return count, position
+                return position
             await pause()
-        return count, None
+        return None
 
     def _slices(self, keys: list[Measured]) -> AsyncIterator[Sequence[Measured]]:
         """Split keys into the parts between which a search may pause. Long keys make them smaller."""

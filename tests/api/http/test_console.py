@@ -14,8 +14,8 @@ from fastkv.api.http import console
 from tests.api.http.harness import HttpApi, MakeApi
 
 ROOT = Path(__file__).parents[3]
-LIMIT_BYTES = 172_000       # about 20,000 are JSDoc types
-GZIPPED_LIMIT_BYTES = 61_000
+LIMIT_BYTES = 230_000       # about 30,000 are JSDoc types
+GZIPPED_LIMIT_BYTES = 81_000
 
 
 # -- the files ---------------------------------------------------------------------------------------------------------

@@ -38,6 +38,21 @@ def test_an_edit_applies_whole_or_not_at_all(api, kind, edit, status, after):
         assert call("TTL", "k") > 0
 
 
+@pytest.mark.parametrize(
+    ("kind", "element"),
+    [
+        ("list", {"value": "a"}), ("hash", {"field": "a", "value": "1"}), ("set", {"member": "a"}),
+        ("zset", {"member": "a", "score": 1}), ("stream", {"field": "a", "value": "1"}),
+    ],
+)  # fmt: skip
+def test_a_collection_is_created_only_on_request_and_only_if_it_is_missing(api, kind, element):
+    with raw_redis(api.node) as call:
+        call("DEL", "k")
+        edits = ({"type": kind, "add": element, "create": create} for create in (False, True, True))
+        assert [api.node.request("POST", "/elements/k", edit)[0] for edit in edits] == [404, 200, 412]
+        assert api.node.request("GET", "/elements/k")[1]["length"] == 1
+
+
 def test_groups_need_a_stream(api):
     api.node.put("text", "v")
     assert [api.node.request("GET", f"/groups/{key}")[0] for key in ("missing", "text")] == [404, 409]

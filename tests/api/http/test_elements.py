@@ -117,3 +117,19 @@ def test_pages_start_anywhere_in_either_direction(node: Node, client: Any, kind:
     client.sadd("unordered", "a")
     for path in f"{key}?start=x", f"{key}?start={'9' * 20}", "unordered?reverse":
         assert error_of(node, path) == (400, "INVALID_PARAMETER")
+
+
+def test_a_pattern_finds_the_elements_of_every_page(node, client):
+    names = [f"user:{number}" for number in range(1000)]
+    client.hset("found-hash", mapping=dict.fromkeys(names, "v"))
+    client.sadd("found-set", *names)
+    client.zadd("found-zset", dict.fromkeys(names, 1))
+    for key, name in ("found-hash", "field"), ("found-set", "member"), ("found-zset", "member"):
+        found, cursor = [], ""
+        while cursor is not None:
+            status, page = node.request("GET", f"/elements/{key}?match=*:99*&limit=50&cursor={cursor}")
+            assert status == 200, page
+            found, cursor = found + [element[name] for element in page["elements"]], page["cursor"]
+        assert sorted(found) == sorted(name for name in names if ":99" in name)
+    client.rpush("found-list", "a")
+    assert error_of(node, "found-list?match=a") == (400, "INVALID_PARAMETER")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 import pytest
 
 from fastkv.codec import MAX_KEY_BYTES
@@ -53,6 +55,23 @@ def test_a_search_reads_all_of_the_longest_key(node):
 
 
 def test_invalid_input_is_named(node):
-    assert "not 'json'" in tree(node, "type=json")["error"]
+    assert "not 'graph'" in tree(node, "type=graph")["error"]
     assert "'prefix' has 70000 bytes" in tree(node, "prefix=" + "a" * 70_000)["error"]
     assert "shorter pattern" in tree(node, f"match=*{'a' * 100}b*")["error"]
+
+
+def test_a_deletion_needs_a_search_and_the_permission_to_write(node):
+    def delete(query, user=""):
+        return node.request("DELETE", f"/tree?{query}", headers=login_of(node, user).headers if user else {})
+
+    assert delete("db=2&prefix=web:", "web")[0] == 403
+    assert delete("db=2&type=string")[0] == 400
+    with redis_client(node, db=4) as client:
+        client.mset({f"job:{number}:{end}": "v" for number in range(600) for end in "ab"})
+        sample = [{"key": "job:0:a"}, {"key": "job:100:a"}]
+        assert node.request("GET", "/tree?db=4&match=*:a&count&limit=2")[1] == {"count": 600, "sample": sample}
+        deleted, start = 0, "j"
+        while start:
+            part = delete(f"db=4&match=*:a&start={quote(start)}")[1]
+            deleted, start = deleted + part["deleted"], part.get("next")
+        assert (deleted, client.dbsize(), client.keys("*:a")) == (600, 600, [])

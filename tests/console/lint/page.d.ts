@@ -11,6 +11,11 @@ interface Controls {
   pattern: HTMLInputElement;
   type: HTMLSelectElement;
   database: HTMLSelectElement;
+  command: HTMLInputElement;
+  'command-db': HTMLSelectElement;
+  'command-shard': HTMLSelectElement;
+  'login-name': HTMLInputElement;
+  'login-secret': HTMLInputElement;
   editor: HTMLDialogElement;
   confirm: HTMLDialogElement;
 }
@@ -37,12 +42,17 @@ interface Encoding {
 
 // -- addresses and requests -------------------------------------------------------------------------------------------
 
-type RouteParams = Partial<Record<'at' | 'db' | 'key' | 'order' | 'prefix' | 'q' | 'report' | 'type', string>>;
+type ParamName = 'at' | 'db' | 'find' | 'key' | 'order' | 'prefix' | 'q' | 'report' | 'shard' | 'type';
+type RouteParams = Partial<Record<ParamName, string>>;
 type LinkParams = { [Name in keyof RouteParams]?: string | number };
 type Route = { view: string; params: RouteParams };
 type Query = Record<string, string | number | boolean | Bytes | null | undefined>;
 type Reply<Body> = { body: Body; etag?: string | null };
 type Read<Body> = Reply<Body> & { isStale: boolean };
+type Search = { db: string; prefix: Bytes; match: Bytes | null; type: string };
+/** An argument of a Redis command. */
+type Word = string | number | Bytes;
+type RedisReply = null | Bytes | { kind: '+' | '-' | ':'; line: string } | RedisReply[];
 
 // -- charts -----------------------------------------------------------------------------------------------------------
 
@@ -72,8 +82,8 @@ interface Gauge {
 
 // -- values -----------------------------------------------------------------------------------------------------------
 
-/** Where the first page of a collection starts. */
-type Position = { start?: string; reverse?: boolean };
+/** Where the first page of a collection starts, or what to find in it. */
+type Position = { start?: string; reverse?: boolean; find?: string };
 type Expiry = { at?: number | null; lease?: LeaseId | null };
 type Column = 'position' | 'field' | 'member' | 'value' | 'score' | 'id' | 'fields';
 

@@ -11,6 +11,30 @@ interface ErrorBody {
   code?: string;
   /** With PRECONDITION_FAILED, if the key exists. */
   revision?: number | null;
+  /** With PARTLY_DONE. */
+  deleted?: number;
+}
+
+// -- GET /console/session ---------------------------------------------------------------------------------------------
+
+/** What both the session and the overview report. */
+interface Setup {
+  console_writes: boolean;
+  database_limit: number;
+  shards: ShardState[];
+}
+
+interface Session extends Setup {
+  user: string;
+  cluster: string;
+  may_see_status: boolean;
+  /** Null if the user may read everything. */
+  readable: Readable[] | null;
+}
+
+interface Readable extends Encoded<'key' | 'prefix'> {
+  /** Null for all databases. */
+  db: number | null;
 }
 
 // -- GET /cluster/overview --------------------------------------------------------------------------------------------
@@ -23,7 +47,7 @@ interface Overview {
   health: Health;
   space: { cluster: Quota; databases: Record<string, DatabaseQuota> };
   problems: { text: string; remedy: string }[];
-  shards: Shard[];
+  shards: ShardState[];
   sites: Site[];
   members: Member[];
   leaderships: Leadership[];
@@ -65,12 +89,11 @@ interface DatabaseQuota extends Quota {
   evicted_keys: number;
 }
 
-interface Shard {
+interface ShardState {
   name: string;
   slots: string;
   state: string;
   leader: string | null;
-  nodes: { http?: string | null }[];
 }
 
 interface Member {
@@ -140,7 +163,7 @@ type TreeItem = TreeKey | TreeFolder;
 interface TreePart extends Encoded<'next'> {
   entries?: TreeItem[];
   count?: number;
-  shard?: string;
+  sample?: Encoded<'key'>[];
 }
 
 // -- GET /elements/{key} and /groups/{key} ----------------------------------------------------------------------------
@@ -189,6 +212,8 @@ interface BigKey extends Encoded<'key'> {
 
 interface Caller {
   node: string;
+  /** Added by the page. */
+  shard?: string;
   api: string;
   address: string;
   user?: string;
@@ -219,6 +244,6 @@ interface Connection extends Caller {
 
 interface Reports {
   slowlog: { entries: SlowRequest[]; count: number; missing: string[] };
-  hotkeys: { keys: HotKey[]; missing: string[] };
+  hotkeys: { keys: HotKey[]; count?: undefined; missing: string[] };
   clients: { clients: Connection[]; count: number; missing: string[] };
 }

@@ -49,6 +49,34 @@ def test_every_matching_key_is_in_the_tree_once(monkeypatch, seed):
     assert asyncio.run(walk(b"", False)) == [key for key in keys if fnmatchcase(key, pattern)]
 
 
+@pytest.mark.parametrize("seed", range(40))
+def test_a_search_for_folders_finds_each_one_however_it_is_interrupted(monkeypatch, seed):
+    async def list_folders(choose_part_s, *, only_folders):
+        position, found = b"", []
+        while position is not None:
+            search = KeySearch(reader(keys, b"", drawn.randint(1, 9), []), part_s=choose_part_s())
+            level = Level(b"", drawn.randint(1, 9), is_numbered=False, only_folders=only_folders)
+            position = await search.fill(level, position)
+            found += [entry for entry in level.result if entry.is_folder]
+            assert not only_folders or all(entry.is_folder for entry in level.result)
+        return found
+
+    def keys_in(folders):
+        ranges = [range_of(entry.prefix, is_numbered=entry.is_numbered) for entry in folders]
+        return [key for start, end in ranges for key in keys if start <= key < end]
+
+    monkeypatch.setattr(key_tree, "COUNTED_KEYS", 6)
+    monkeypatch.setattr(key_tree, "MAX_SIMILAR_ENTRIES", 3)
+    drawn = random.Random(seed)
+    alphabet = drawn.sample(b"abcdefg09:/-_", drawn.randint(4, 13))
+    keys = sorted({bytes(drawn.choices(alphabet, k=drawn.randint(1, 5))) for _ in range(300)})
+    expected = keys_in(asyncio.run(list_folders(lambda: 60, only_folders=False)))
+    assert keys_in(asyncio.run(list_folders(lambda: 60, only_folders=True))) == expected
+    interrupted = keys_in(asyncio.run(list_folders(lambda: drawn.choice([0, 60]), only_folders=True)))
+    assert len(interrupted) == len(set(interrupted))
+    assert set(interrupted) >= set(expected)
+
+
 def test_a_level_seeks_past_large_folders():
     keys = sorted([b"wait", *(form % number for form in (b"%d", b"task-%x", b"user:%d") for number in range(30_000))])
     level, examined = Level(b"", 100, is_numbered=False), []
@@ -61,5 +89,7 @@ def test_a_search_may_pause_after_each_long_key(monkeypatch):
     pause = AsyncMock()
     monkeypatch.setattr(slices, "pause", pause)
     keys = [b"%*d" % (MAX_KEY_BYTES, number) for number in range(8)]
-    assert asyncio.run(KeySearch(reader(keys, b"", 100, []), b"*7*", part_s=60).count(b"")) == (1, None)
+    on_keys = AsyncMock()
+    assert asyncio.run(KeySearch(reader(keys, b"", 100, []), b"*7*", part_s=60).visit(b"", on_keys)) is None
+    assert [found[0] for found in on_keys.await_args.args[0]] == keys[-1:]
     assert pause.await_count == len(keys) - 1

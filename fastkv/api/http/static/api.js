@@ -1,10 +1,21 @@
 // HTTP client for the node that serves the page. URLs are relative, so a proxy may mount the page at any path.
 
 import { percent } from './bytes.js';
+import { encodeCommand, lineOf, parseReply } from './resp.js';
 
 const ROOT = new URL('..', import.meta.url);
 const OVERVIEW_TIMEOUT_MS = 3000;
 const TIMEOUT_MS = 15000;
+const RESP = 'application/x-resp';
+const CREDENTIALS = 'fastkv.credentials';
+
+export const hasCredentials = () => Boolean(sessionStorage.getItem(CREDENTIALS));
+
+/**
+ * Send this `Authorization` header, until the tab is closed.
+ * @param {string} header
+ */
+export const setCredentials = (header) => sessionStorage.setItem(CREDENTIALS, header);
 
 /**
  * A failed request. `code` is the node's error code and `status` the HTTP status; both are empty without a response.
@@ -53,13 +64,21 @@ const parse = (text) => JSON.parse(text.replace(/"lease":(\d{16,})/g, '"lease":"
  */
 async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   const signals = [AbortSignal.timeout(timeoutMs), ...(options.signal ? [options.signal] : [])];
+  const headers = new Headers(options.headers);
+  headers.set('X-Fastkv-Console', '1');
+  if (hasCredentials()) headers.set('Authorization', `${sessionStorage.getItem(CREDENTIALS)}`);
   let response;
   /** @type {(Body & ErrorBody) | null} */
   let body;
   try {
     const signal = AbortSignal.any(signals);
-    response = await fetch(new URL(path, ROOT), { cache: 'no-store', redirect: 'manual', ...options, signal });
+    response = await fetch(new URL(path, ROOT), { cache: 'no-store', redirect: 'manual', ...options, headers, signal });
     if (response.status === 304) return { body: /** @type {Body} */ (null) };      // only `get` asks for this
+    if (response.headers.get('content-type') === RESP) {
+      const reply = parseReply(new Uint8Array(await response.arrayBuffer()));
+      const shard = decodeURIComponent(response.headers.get('x-fastkv-shard') ?? '');
+      return { body: /** @type {Body} */ ({ reply, shard }) };
+    }
     body = response.type === 'opaqueredirect' ? null : parse(await response.text());
   } catch (error) {
     if (options.signal?.aborted) throw error;
@@ -87,13 +106,43 @@ async function fetchBody(path, options, timeoutMs) {
  * Fetch GET /cluster/overview.
  * @returns {Promise<Overview>}
  */
-export const overview = () => fetchBody('cluster/overview', {}, OVERVIEW_TIMEOUT_MS);
+export const overview = (shard = '') => (
+  fetchBody(`cluster/overview${shard && `?${queryOf({ shard })}`}`, {}, OVERVIEW_TIMEOUT_MS));
 
-/** Fetch the name of the authenticated user, which needs no permission. It is empty without authentication. */
-export async function user() {
-  /** @type {{user?: string | null}} */
-  const root = await fetchBody('./', {}, OVERVIEW_TIMEOUT_MS);
-  return root.user ?? '';
+/**
+ * Fetch who the user is, and what the page may offer. That needs no permission.
+ * @returns {Promise<Session>}
+ */
+export const session = () => fetchBody('console/session');
+
+/**
+ * Run a Redis command. One without keys runs on `shard`, by default on this node.
+ * @param {string} db
+ * @param {Word[]} words
+ * @returns {Promise<{reply: RedisReply, shard: string}>}
+ */
+export function runCommand(db, words, shard = '') {
+  const options = { method: 'POST', headers: { 'Content-Type': RESP }, body: encodeCommand(words) };
+  return fetchBody(`console/command?${queryOf({ db, shard })}`, options);
+}
+
+/**
+ * Run a Redis command, and return its reply. An error is thrown, with its first word as the code.
+ * @param {string} db
+ * @param {...Word} words
+ */
+export async function call(db, ...words) {
+  const { reply } = await runCommand(db, words);
+  const error = lineOf(reply, '-');
+  if (error) throw new ApiError(error, 400, error.split(' ')[0].replace('UNCERTAIN', 'OUTCOME_UNKNOWN'));
+  return reply;
+}
+
+/** Fetch the usage and the summary of each Redis command. */
+export async function usages() {
+  /** @type {{commands: Record<string, [string, string]>}} */
+  const { commands } = await fetchBody('console/command');
+  return commands;
 }
 
 /**
@@ -102,7 +151,8 @@ export async function user() {
  * @param {(consistency: string) => Promise<Reply<Body>>} read
  * @returns {Promise<Read<Body>>}
  */
-async function readWithFallback(read) {
+async function readWithFallback(read, isLeaderless = false) {
+  if (isLeaderless) return { ...(await read('stale')), isStale: true };
   try {
     return { ...(await read('linearizable')), isStale: false };
   } catch (error) {
@@ -137,9 +187,18 @@ const keyPath = (db, key, params) => `kv/${percent(key)}?${queryOf({ ...params, 
  * @param {AbortSignal} signal
  * @returns {Promise<Read<TreePart>>}
  */
-export function tree(params, signal) {
-  return readWithFallback((consistency) => request(`tree?${queryOf({ ...params, consistency })}`, { signal }));
+export function tree(params, signal, isLeaderless = false) {
+  /** @param {string} consistency */
+  const read = (consistency) => request(`tree?${queryOf({ ...params, consistency })}`, { signal });
+  return readWithFallback(read, isLeaderless);
 }
+
+/**
+ * Delete a part of the keys that a search finds.
+ * @param {Query} params
+ * @returns {Promise<Encoded<'next'> & {deleted: number}>}
+ */
+export const deleteMatching = (params) => fetchBody(`tree?${queryOf(params)}`, { method: 'DELETE' });
 
 /**
  * Fetch a lease and its remaining TTL.
@@ -190,7 +249,7 @@ export const groups = (db, key, signal) => fetchBody(`groups/${percent(key)}?${q
  * Add, replace or remove an element. `edit` has the `type`, and `remove`, `add` or both.
  * @param {string} db
  * @param {Bytes} key
- * @param {{type: string, remove?: CollectionElement, add?: Record<string, string>}} edit
+ * @param {{type: string, remove?: CollectionElement, add?: Record<string, string>, create?: boolean}} edit
  */
 export function editElement(db, key, edit) {
   const headers = { 'Content-Type': 'application/json' };
@@ -200,7 +259,7 @@ export function editElement(db, key, edit) {
 
 /**
  * Fetch one part of the sizes of the keys in a range, with the `limit` biggest.
- * @param {{db: string, prefix: Bytes, start: Bytes, limit: number, signal: AbortSignal}} range
+ * @param {{db: string, shard: string, prefix: Bytes, start: Bytes, limit: number, signal: AbortSignal}} range
  * @returns {Promise<UsagePart>}
  */
 export function usage({ signal, ...params }) {
@@ -211,10 +270,11 @@ export function usage({ signal, ...params }) {
  * Fetch `hotkeys`, `slowlog` or `clients`.
  * @template {keyof Reports} Name
  * @param {Name} name
+ * @param {string} shard
  * @param {AbortSignal} signal
  * @returns {Promise<Reports[Name]>}
  */
-export const report = (name, signal) => fetchBody(`cluster/${name}?limit=50`, { signal });
+export const report = (name, shard, signal) => fetchBody(`cluster/${name}?${queryOf({ limit: 50, shard })}`, { signal });
 
 /**
  * Store a value if the key still matches `etag`; null requires that the key does not exist. Retries with the same
@@ -234,14 +294,14 @@ export function put(db, key, value, etag, idempotencyKey, expiryQuery) {
 }
 
 /**
- * Delete a key if it still matches `etag`.
+ * Delete a key if it still matches `etag`, or in any case for null.
  * @param {string} db
  * @param {Bytes} key
  * @param {string | null} etag
  * @param {string} idempotencyKey
  */
 export function remove(db, key, etag, idempotencyKey) {
-  const headers = { ...condition(etag), 'Idempotency-Key': idempotencyKey };
+  const headers = { ...(etag === null ? {} : condition(etag)), 'Idempotency-Key': idempotencyKey };
   return request(keyPath(db, key), { method: 'DELETE', headers });
 }
 

@@ -17,6 +17,12 @@ export function bytesOf(item, name) {
   return text !== undefined ? utf8.encode(text) : fromBase64(fields[`${name}_base64`] ?? '');
 }
 
+/**
+ * Return the start of the next part of a listing, or null after the last.
+ * @param {Encoded<'next'>} part
+ */
+export const nextOf = (part) => ((part.next ?? part.next_base64) ? bytesOf(part, 'next') : null);
+
 /** @param {string} text */
 export function fromBase64(text) {
   return Uint8Array.from(atob(text), (char) => char.charCodeAt(0));

@@ -2,18 +2,21 @@
 
 import { $, UNKNOWN, el, formatInt, formatMs, formatShort, query, reconcile, required, setText } from './dom.js';
 import { LAG_WARN } from './problems.js';
+import { hrefOf } from './route.js';
 
 const SITE_LAG_WARN_S = 30;
 
 /**
  * @param {Overview} view
  * @param {import('./history.js').History} history
+ * @param {boolean} isOwn Whether the node that serves the page is one of them.
  */
-export function showMembers(view, history) {
+export function showMembers(view, history, isOwn) {
+  setText($('members-title'), view.shards.length ? `Members of shard ${view.cluster}` : 'Members');
   const leader = view.members.find((member) => member.id === view.health.leader);
   reconcile($('members'), view.members, (member) => member.id, memberRow, (row, member) => {
     const cells = row.children;
-    const isHere = member.id === view.health.node;
+    const isHere = isOwn && member.id === view.health.node;
     const isLost = member.state === 'Unknown';
     row.className = isLost ? 'lost' : '';
     required(query(cells[0], '.here')).hidden = !isHere;
@@ -28,7 +31,7 @@ export function showMembers(view, history) {
     cells[3].className = `number${(lag ?? 0) > LAG_WARN ? ' bad' : ''}`;
     setText(cells[4], roundTrip(member, leader));
     setText(cells[5], member.applied_index === null ? UNKNOWN : formatInt(member.applied_index));
-    const rates = isLost ? null : history.ratesOf(member.id);
+    const rates = isLost ? null : history.ratesOf(view.cluster, member.id);
     setText(cells[6], rates ? formatShort(rates.reads) : UNKNOWN);
     setText(cells[7], rates ? formatShort(rates.writes) : UNKNOWN);
   });
@@ -37,7 +40,8 @@ export function showMembers(view, history) {
   const { client, redis, http, etcd } = view.connections;
   const clients = `${formatInt(client)} fastkv, ${formatInt(redis)} Redis, ${formatInt(http)} HTTP`
     + (etcd === undefined ? '' : `, ${formatInt(etcd)} etcd`);
-  setText($('members-note'), `${counted}${lost ? `, ${lost} unreachable` : ''}; clients of this node: ${clients}`);
+  const node = isOwn ? 'this node' : view.health.node;
+  setText($('members-note'), `${counted}${lost ? `, ${lost} unreachable` : ''}; clients of ${node}: ${clients}`);
 }
 
 /** @param {Member} member */
@@ -71,13 +75,14 @@ function siteRow({ name }) {
 }
 
 /**
- * Show all shards, each with a link to its own console.
+ * Show all shards, each with a link to its members. Those of `chosen` are shown now.
  * @param {Overview} view
+ * @param {string} chosen
  */
-export function showShards({ shards, cluster }) {
+export function showShards({ shards, cluster }, chosen) {
   $('shards-card').hidden = !shards.length;
   reconcile($('shards'), shards, ({ name }) => name, shardRow, ({ children: cells }, shard) => {
-    required(cells[0].querySelector('a')).href = consoleOf(shard);
+    required(cells[0].querySelector('a')).ariaCurrent = shard.name === chosen ? 'true' : null;
     required(query(cells[0], '.here')).hidden = shard.name !== cluster;
     setText(cells[1], shard.state);
     cells[1].className = ['unreachable', 'released'].includes(shard.state) ? 'bad' : '';
@@ -86,33 +91,12 @@ export function showShards({ shards, cluster }) {
   });
 }
 
-/** @param {Shard} shard */
+/** @param {ShardState} shard */
 function shardRow({ name }) {
   return el('tr', { role: 'row' },
-    el('th', { role: 'rowheader', scope: 'row' }, el('a', { class: 'id' }, name),
+    el('th', { role: 'rowheader', scope: 'row' }, el('a', { class: 'id', href: hrefOf('cluster', { shard: name }) }, name),
       el('span', { class: 'here' }, 'this shard')),
     ...['State', 'Leader', 'Slots'].map((label) => el('td', { role: 'cell', 'data-label': label })));
-}
-
-/** @param {Shard} shard */
-export const consoleOf = (shard) => `//${shard.nodes[0]?.http ?? location.host}/console`;
-
-/**
- * Return the shard that has a key, by the hash slots of Redis Cluster.
- * @param {Shard[]} shards
- * @param {Bytes} key
- */
-export function shardOf(shards, key) {
-  const open = key.indexOf(123);
-  const close = open < 0 ? -1 : key.indexOf(125, open);
-  let crc = 0;
-  for (const byte of close > open + 1 ? key.subarray(open + 1, close) : key) {
-    crc ^= byte << 8;
-    for (let bit = 0; bit < 8; bit += 1) crc = ((crc << 1) ^ (crc & 0x8000 ? 0x1021 : 0)) & 0xffff;
-  }
-  /** @param {string[]} range */
-  const has = ([, first, last = first]) => Number(first) <= crc % 16384 && crc % 16384 <= Number(last);
-  return shards.find(({ slots }) => [...slots.matchAll(/(\d+)(?:-(\d+))?/g)].some(has));
 }
 
 /**

@@ -1,11 +1,12 @@
 // The reports for finding a cause. Each runs only when it is requested, because some cost the node time.
 
 import { ApiError, overview, report, usage } from './api.js';
-import { abbreviate, bytesOf, parseKey, showKey, showPrefix } from './bytes.js';
+import { abbreviate, bytesOf, nextOf, parseKey, showKey, showPrefix } from './bytes.js';
 import {
   $, childrenOf, el, formatBytes, formatDateTime, formatDuration, formatInt, formatMs, required, setText, tableOf,
 } from './dom.js';
 import { hrefOf } from './route.js';
+import { describeMissing, onEachShard } from './shards.js';
 
 /** @typedef {{id: string, db: string, name: Bytes, keys: number, bytes: number}} PrefixRow */
 
@@ -24,9 +25,11 @@ const seconds = (count) => (count === undefined ? '' : formatDuration(1000 * cou
  * @param {number} count
  */
 const largest = (items, count) => items.sort((a, b) => b.bytes - a.bytes).slice(0, count);
+/** @param {Pick<Caller, 'node' | 'shard'>} item */
+const nodeName = ({ node, shard }) => (shard ? `${node} on ${shard}` : node);
 /** @type {Columns<Caller>} */
 const CLIENT = {
-  node: (item) => item.node, API: (item) => item.api,
+  node: nodeName, API: (item) => item.api,
   client: (item) => [item.address, item.user, item.name].filter(Boolean).join('\n'),
 };
 /** @type {Columns<SlowRequest>} */
@@ -99,7 +102,7 @@ export class DiagnosisView {
     show('Measuring…');
     try {
       if (name !== 'usage') await showReport(name, signal);
-      else await showUsage(db ? [db] : Object.keys((await overview()).health.databases), parseKey(prefix), signal);
+      else await showUsage(db, parseKey(prefix), signal);
     } catch (error) {
       if (error instanceof ApiError) show(error.message);
       else if (!signal.aborted) throw error;
@@ -108,35 +111,44 @@ export class DiagnosisView {
 }
 
 /**
- * @param {string[]} databases
+ * @param {string | undefined} database All for undefined.
  * @param {Bytes} prefix
  * @param {AbortSignal} signal
  */
-async function showUsage(databases, prefix, signal) {
+async function showUsage(database, prefix, signal) {
   /** @type {Map<string, PrefixRow>} */
   let prefixes = new Map();
   /** @type {(BigKey & {db: number})[]} */
   let biggest = [];
   let count = 0;
-  signal.throwIfAborted();
-  for (const db of databases) {
-    /** @type {Bytes | null} */
-    let start = prefix;
-    while (start) {
-      const part = await usage({ db, prefix, start, limit: ROWS, signal });
-      for (const row of part.prefixes) {
-        const name = bytesOf(row, 'prefix');
-        const id = `${db} ${showKey(name)}`;
-        const { keys = 0, bytes = 0 } = prefixes.get(id) ?? {};
-        prefixes.set(id, { id, db, name, keys: keys + row.keys, bytes: bytes + row.bytes });
-        count += row.keys;
-      }
-      prefixes = new Map(largest([...prefixes.values()], MAX_PREFIXES).map((row) => [row.id, row]));
-      biggest = largest([...biggest, ...part.biggest.map((row) => ({ db: Number(db), ...row }))], ROWS);
-      start = (part.next ?? part.next_base64) ? bytesOf(part, 'next') : null;
-      show(`Measuring… ${formatInt(count)} keys`);
+  /**
+   * @param {string} db
+   * @param {UsagePart} part
+   */
+  function add(db, part) {
+    for (const row of part.prefixes) {
+      const name = bytesOf(row, 'prefix');
+      const id = `${db} ${showKey(name)}`;
+      const { keys = 0, bytes = 0 } = prefixes.get(id) ?? {};
+      prefixes.set(id, { id, db, name, keys: keys + row.keys, bytes: bytes + row.bytes });
+      count += row.keys;
     }
+    prefixes = new Map(largest([...prefixes.values()], MAX_PREFIXES).map((row) => [row.id, row]));
+    biggest = largest([...biggest, ...part.biggest.map((row) => ({ db: Number(db), ...row }))], ROWS);
+    show(`Measuring… ${formatInt(count)} keys`);
   }
+  const { missing } = await onEachShard(async ({ name: shard }) => {
+    for (const db of database ? [database] : Object.keys((await overview(shard)).health.databases)) {
+      /** @type {Bytes | null} */
+      let start = prefix;
+      while (start) {
+        const part = await usage({ db, shard, prefix, start, limit: ROWS, signal });
+        add(db, part);
+        start = nextOf(part);
+      }
+    }
+  });
+  signal.throwIfAborted();
   /** @param {PrefixRow} row */
   const inside = ({ db, name }) => (name.length === prefix.length ? '(other keys)'
     : el('a', { href: hrefOf('diagnosis', { report: 'usage', db, prefix: showKey(name) }) }, showKey(name)));
@@ -145,7 +157,8 @@ async function showUsage(databases, prefix, signal) {
     el('a', { href: hrefOf('keys', { db, q: showPrefix(name) }) }, formatInt(keys)));
   /** @param {{db: string | number}} item */
   const db = (item) => item.db;
-  show(`${formatInt(count)} keys${prefix.length ? ` below ${showKey(prefix)}` : ''}. Select a prefix to look inside.`,
+  const below = prefix.length ? ` below ${showKey(prefix)}` : '';
+  show(`${formatInt(count)} keys${below}${describeMissing(missing)}. Select a prefix to look inside.`,
     el('div', { class: 'pair' },
       el('div', {}, el('h3', {}, 'Prefixes'),
         tableOf('Prefixes', { db, prefix: inside, keys: browse, live: size }, [...prefixes.values()].slice(0, ROWS))),
@@ -160,16 +173,36 @@ async function showUsage(databases, prefix, signal) {
  */
 async function showReport(name, signal) {
   if (name === 'slowlog') {
-    const body = await report(name, signal);
-    showRows(LABELS[name], 'The slowest recent requests.', SLOW_REQUEST, body.entries, body);
+    const { rows, ...rest } = await collect(name, signal, (body) => body.entries);
+    rows.sort((a, b) => b.duration_us - a.duration_us);
+    showRows(LABELS[name], 'The slowest recent requests.', SLOW_REQUEST, rows, rest);
   } else if (name === 'hotkeys') {
-    const body = await report(name, signal);
-    showRows(LABELS[name], 'The keys with the most reads and writes in two seconds.', HOT_KEY, body.keys, body);
+    const { rows, ...rest } = await collect(name, signal, (body) => body.keys);
+    rows.sort((a, b) => b.reads_per_s + b.writes_per_s - a.reads_per_s - a.writes_per_s);
+    showRows(LABELS[name], 'The keys with the most reads and writes in two seconds.', HOT_KEY, rows, rest);
   } else if (name === 'clients') {
-    const body = await report(name, signal);
-    const text = 'The connections that buffer the most, or were active last.';
-    showRows(LABELS[name], text, CONNECTION, body.clients, body);
+    const { rows, ...rest } = await collect(name, signal, (body) => body.clients);
+    rows.sort((a, b) => b.buffered_bytes - a.buffered_bytes);
+    showRows(LABELS[name], 'The connections that buffer the most, or were active last.', CONNECTION, rows, rest);
   }
+}
+
+/**
+ * Fetch a report of all shards. Each row gets its `shard`.
+ * @template {keyof Reports} Name
+ * @template Row
+ * @param {Name} name
+ * @param {AbortSignal} signal
+ * @param {(body: Reports[Name]) => Row[]} rowsOf
+ */
+async function collect(name, signal, rowsOf) {
+  const { parts, missing } = await onEachShard((shard) => report(name, shard.name, signal));
+  const silent = parts.flatMap(({ shard, result }) => result.missing.map((node) => nodeName({ node, shard })));
+  return {
+    rows: parts.flatMap(({ shard, result }) => rowsOf(result).map((row) => ({ ...row, shard }))),
+    count: parts.reduce((sum, { result }) => sum + (result.count ?? 0), 0),
+    missing: [...missing.map((shard) => `shard ${shard}`), ...silent],
+  };
 }
 
 /**

@@ -2,10 +2,11 @@
 //
 // A write applies only if the element is still as it was shown, so other clients may keep changing the collection.
 
-import { ApiError, editElement } from './api.js';
+import { editElement } from './api.js';
 import { bytesOf, showKey, toBase64 } from './bytes.js';
 import { BASE64, BytesInput } from './bytes_input.js';
-import { $, el, focusedElement, required, rescueFocus, setText } from './dom.js';
+import { FormDialog, button } from './dialog.js';
+import { el, required, setText } from './dom.js';
 
 /** @typedef {'field' | 'member' | 'value' | 'score'} InputName */
 
@@ -16,21 +17,19 @@ const INPUTS = {
 
 /**
  * Open the dialog for an element as the node has listed it, or for a new one if `item` is undefined.
+ * With `create`, it is the first element of a new key.
  * @param {string} db
  * @param {Bytes} key
  * @param {CollectionType} type
  * @param {CollectionElement | undefined} item
  * @param {() => unknown} onWritten
  */
-export function openEditor(db, key, type, item, onWritten) {
+export function openEditor(db, key, type, item, onWritten, create = false) {
+  const dialog = new FormDialog();
   const isFixed = item && type === 'stream';
-  const note = el('p', { class: 'note', role: 'status' },
-    isFixed ? `The entry ${item.id} can be removed, but not changed.` : '');
+  if (isFixed) setText(dialog.note, `The entry ${item.id} can be removed, but not changed.`);
   /** @param {string} text */
-  const showError = (text) => {
-    note.classList.add('bad');
-    setText(note, text);
-  };
+  const showError = (text) => dialog.showError(text);
   const inputs = (isFixed ? [] : INPUTS[type]).map((name) => createInput(name, item, showError));
 
   function save() {
@@ -40,36 +39,10 @@ export function openEditor(db, key, type, item, onWritten) {
   }
 
   /** @param {Record<string, string>} [add] */
-  async function send(add) {
-    const focused = focusedElement();
-    form.inert = true;
-    try {
-      await editElement(db, key, { type, remove: item, add });
-      if (form.isConnected) $('editor').close();
-      onWritten();
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      showError(error.message + (error.isUnknown ? ' The change may or may not have been applied.' : ''));
-    } finally {
-      form.inert = false;
-      rescueFocus(focused);
-    }
-  }
+  const send = (add) => dialog.submit(() => editElement(db, key, { type, remove: item, add, create }), onWritten);
 
-  /**
-   * @param {string} name
-   * @param {() => unknown} click
-   * @param {string} [tone]
-   */
-  const button = (name, click, tone) => el('button', { type: 'button', 'data-role': name, class: tone, click }, name);
-  const form = el('div', { class: 'editor' },
-    el('h3', { class: 'key' }, showKey(key)), ...inputs.flatMap(({ parts }) => parts), note,
-    el('div', { class: 'actions' },
-      button('Cancel', () => $('editor').close()), item && button('Remove', () => send(), 'danger'),
-      isFixed ? null : button('Save', save)));
-  $('editor').replaceChildren(form);
-  $('editor').onclose = () => rescueFocus($('value'));      // the element's row may have been redrawn
-  $('editor').showModal();
+  dialog.open(showKey(key), inputs.flatMap(({ parts }) => parts),
+    [item && button('Remove', () => send(), 'danger'), isFixed ? null : button('Save', save, 'main')]);
 }
 
 /**

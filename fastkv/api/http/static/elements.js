@@ -7,7 +7,9 @@ import {
   tableOf,
 } from './dom.js';
 import { openEditor } from './element_editor.js';
+import { findElements } from './element_search.js';
 import { formatJson } from './json.js';
+import { Pace } from './pace.js';
 import { navigate } from './route.js';
 
 /** @typedef {ElementPage & {groups?: ConsumerGroup[]}} Page */
@@ -26,11 +28,15 @@ const COLUMNS = {
 const ORDERS = {
   list: ['Head', 'Tail', 'index'], zset: ['Lowest', 'Highest', 'rank'], stream: ['Oldest', 'Newest', 'ID'],
 };
+/** @type {Partial<Record<CollectionType, string>>} */
+const SEARCHED = { hash: 'field', set: 'member', zset: 'member' };
+// Repeating a search takes at most a tenth of the time.
+const SEARCH_SHARE = 10;
 
 let formatsJson = true;
 
 export class ElementTable {
-  /** @type {(page: Query, signal?: AbortSignal) => Promise<Page>} */
+  /** @type {(page: Position & {cursor?: string, limit?: number}, signal?: AbortSignal) => Promise<Page>} */
   #read;
   /** @type {(item?: CollectionElement) => void} */
   #edit;
@@ -49,6 +55,8 @@ export class ElementTable {
   #loading = null;
   #onChange;
   #drawn = '';
+  #searches = new Pace(SEARCH_SHARE);
+  #isOld = false;
   #tables = el('div', { class: 'tables' });
 
   /**
@@ -61,7 +69,8 @@ export class ElementTable {
    */
   constructor(db, key, type, position, onChange) {
     this.type = type;
-    this.#read = async (page, signal) => {
+    this.#read = async ({ find, ...page }, signal) => {
+      if (find) return findElements(db, key, type, find, page.cursor ?? '', signal);
       const { body, isStale } = await elements(db, key, { limit: PAGE_ELEMENTS, ...page }, signal);
       return body.type === 'stream' && !isStale ? { ...body, ...(await groups(db, key, signal)) } : body;
     };
@@ -69,6 +78,14 @@ export class ElementTable {
     this.#onChange = onChange;
     this.root = el('div', { class: 'collection' }, this.#createControls(), this.#tables);
     this.#setPosition(position);
+  }
+
+  /** Read the page again, unless that would repeat a long search too soon. */
+  async refresh() {
+    this.#isOld = !this.#searches.allows();
+    if (this.#isOld) return;
+    if (!this.#position.find) await this.load();
+    else await this.#searches.run(() => this.load());
   }
 
   /** Read the page at the last of `cursors`, by default the current page. Return false if a later call took over. */
@@ -96,8 +113,9 @@ export class ElementTable {
     await this.#turn(['']);
   }
 
-  get hasFailed() {
-    return Boolean(this.#error);
+  /** Whether it should be read again even if the key has not changed. */
+  get isOutdated() {
+    return Boolean(this.#error) || this.#isOld;
   }
 
   /** The type and the length, for the line below the key. */
@@ -117,7 +135,7 @@ export class ElementTable {
     this.#control('Add').hidden = !writes;
     const focusable = () => queryAll(this.#tables, '[tabindex], button');
     const focused = focusable().indexOf(focusedElement());
-    const content = JSON.stringify([this.#page?.elements, this.#error, writes, formatsJson]);
+    const content = JSON.stringify([this.#page?.elements, this.#error, writes, formatsJson, this.#position.find]);
     const [table, ...others] = this.#tables.children;
     for (const other of others) other.remove();
     if (content !== this.#drawn) {
@@ -144,9 +162,13 @@ export class ElementTable {
   /** @param {Position} position */
   #setPosition(position) {
     const ends = ORDERS[this.type]?.slice(0, 2);
-    this.#position = ends ? position : {};
+    const find = SEARCHED[this.type] && position.find;
+    this.#position = find ? { find } : ends ? position : {};
+    this.#searches = new Pace(SEARCH_SHARE);
+    for (const input of this.root.querySelectorAll('input')) {
+      input.value = (input.dataset.role === 'find' ? find : this.#position.start) ?? '';
+    }
     if (!ends) return;
-    required(this.root.querySelector('input')).value = position.start ?? '';
     for (const [at, name] of ends.entries()) this.#control(name).ariaPressed = String(Boolean(at) === position.reverse);
   }
 
@@ -167,7 +189,7 @@ export class ElementTable {
     const group = (label, ...buttons) => el('div', { class: 'choice', role: 'group', 'aria-label': label }, ...buttons);
     /** @param {LinkParams} changes */
     const go = (changes) => {
-      navigate(changes);
+      navigate({ find: '', ...changes });
       if (this.#cursors.length > 1) this.#turn(['']);      // the address was the same
     };
     const [first, last, unit] = ORDERS[this.type] ?? [];
@@ -177,6 +199,11 @@ export class ElementTable {
       unit && el('input', {
         'data-role': 'jump', placeholder: `Go to ${unit}`, 'aria-label': `Go to ${unit}`, enterkeyhint: 'go',
         keydown: ({ key, target }) => key === 'Enter' && go({ at: target.value.replace(/[\s,]/g, '') }),
+      }),
+      SEARCHED[this.type] && el('input', {
+        'data-role': 'find', placeholder: `Find a ${SEARCHED[this.type]}`, 'aria-label': `Find a ${SEARCHED[this.type]}`,
+        enterkeyhint: 'search', spellcheck: 'false',
+        keydown: ({ key, target }) => key === 'Enter' && go({ find: target.value, at: '', order: '' }),
       }),
       group('Page', button('Previous', () => this.#previous()),
         button('Next', () => this.#next())),
@@ -218,10 +245,13 @@ export class ElementTable {
   /** @param {boolean} writes */
   #table(writes) {
     if (!this.#page?.elements.length) {
-      return el('p', { class: `nothing ${this.#error && 'bad'}` }, this.#error || 'This page has no elements.');
+      const none = this.#page?.cursor ? 'Nothing found so far. Next continues the search.' : 'Nothing found.';
+      const text = this.#error || (this.#position.find ? none : 'This page has no elements.');
+      return el('p', { class: `nothing ${this.#error && 'bad'}` }, text);
     }
+    const names = COLUMNS[this.#page.type].filter((name) => name !== 'position' || !this.#position.find);
     /** @type {Columns<CollectionElement>} */
-    const columns = Object.fromEntries(COLUMNS[this.#page.type].map((name) => [name, (item) => cell(item, name)]));
+    const columns = Object.fromEntries(names.map((name) => [name, (item) => cell(item, name)]));
     /** @param {CollectionElement} item */
     const edit = (item) => el('button', { type: 'button', class: 'link', click: () => this.#edit(item) }, 'Edit');
     return tableOf('Elements', writes ? { ...columns, edit } : columns, this.#page.elements, { 'data-role': 'table' });

@@ -45,6 +45,8 @@ const plus = (one, other) => (one ? one.map((count, at) => count + other[at]) : 
 const readCount = (load) => load.read_count ?? sum(load.reads);
 /** @param {Load} load */
 const writeCount = (load) => load.write_count ?? sum(load.writes);
+/** @param {Overview} shard */
+const membersOf = (shard) => shard.members.map((member) => ({ shard, member }));
 
 /** Recent readings of one member's counters. */
 class Counters {
@@ -104,16 +106,21 @@ export class History {
   /** @type {Map<string, Counters>} */
   #members = new Map();
 
-  /** @param {Overview} view */
-  update(view) {
+  /**
+   * Add a sample for all shards together. `view` is that of this node.
+   * @param {Overview} view
+   * @param {Overview[]} [others]
+   */
+  update(view, others = []) {
     /** @type {Sample} */
     const sample = { at: view.now_ms, reads: null, writes: null, failed: null };
     let reads = null;
     let writes = null;
-    for (const member of view.members) {
-      const counters = this.#members.get(member.id) ?? new Counters();
-      this.#members.set(member.id, counters);
-      counters.update(member.counted_at_ms ?? view.now_ms, member.load);
+    for (const { shard, member } of [view, ...others].flatMap(membersOf)) {
+      const id = `${shard.cluster} ${member.id}`;
+      const counters = this.#members.get(id) ?? new Counters();
+      this.#members.set(id, counters);
+      counters.update(member.counted_at_ms ?? shard.now_ms, member.load);
       const rates = counters.rates;
       if (rates) for (const name of RATES) sample[name] = (sample[name] ?? 0) + rates[name];
       const recent = counters.since(LATENCY_MS);
@@ -134,9 +141,12 @@ export class History {
     return this.samples.at(-1);
   }
 
-  /** @param {string} id */
-  ratesOf(id) {
-    return this.#members.get(id)?.rates ?? null;
+  /**
+   * @param {string} cluster
+   * @param {string} id
+   */
+  ratesOf(cluster, id) {
+    return this.#members.get(`${cluster} ${id}`)?.rates ?? null;
   }
 
   /**

@@ -1,10 +1,12 @@
 // The result of a search for keys, as a tree whose folders are read when they open.
 //
-// The node counts only the first keys of a large folder. The rest are counted here, in the background.
+// The node counts only the first keys of a large folder. The rest are counted here, in the background. The folders
+// after a page of keys are found in the background too, because they are shown first.
 
-import { ApiError, tree } from './api.js';
-import { bytesOf, compare, startsWith, toBase64 } from './bytes.js';
-import { required } from './dom.js';
+import { ApiError } from './api.js';
+import { bytesOf, compare, toBase64 } from './bytes.js';
+import { countKeys, firstOf, isInFolder, listEntries } from './key_search.js';
+import { Pace } from './pace.js';
 
 const PAGE = 100;
 const MAX_LIMIT = 1000;
@@ -17,28 +19,6 @@ const FIRST_COUNTS_MS = 30_000;
 const REFRESH_SHARE = 10;
 const COUNT_SHARE = 50;
 const MARKED_MS = 4000;
-
-/** Limits repeated work to one `share` of the time. */
-class Pace {
-  #readyAt = 0;
-
-  /** @param {number} share */
-  constructor(share) {
-    this.share = share;
-  }
-
-  /** Return whether work is due, or at most `burstMs` of it were done in advance. */
-  allows(burstMs = 0) {
-    return performance.now() + burstMs * this.share >= this.#readyAt;
-  }
-
-  /** @param {() => Promise<void>} work */
-  async run(work) {
-    const began = performance.now();
-    await work();
-    this.#readyAt = Math.max(began, this.#readyAt) + this.share * (performance.now() - began);
-  }
-}
 
 export class Key {
   type = '';
@@ -97,6 +77,14 @@ export class Folder {
    * @type {TreeItem[]}
    */
   items = [];
+  /**
+   * The folders that were found after `items`.
+   * @type {TreeItem[]}
+   */
+  laterFolders = [];
+  /** Whether `laterFolders` should be searched again. */
+  areFoldersOld = false;
+  foldersFoundAt = 0;
   isOpen = false;
   pages = 1;
   /**
@@ -107,6 +95,7 @@ export class Folder {
   /** @type {(AbortController & {isRefresh: boolean}) | null} */
   loading = null;
   error = '';
+  lacksShards = false;
   /** Whether the node has refused the pattern, perhaps after a long search that is not worth repeating. */
   isRejected = false;
   count = 0;
@@ -139,8 +128,7 @@ export class Folder {
 
   /** @param {Bytes} key */
   contains(key) {
-    const following = key[this.bytes.length];
-    return startsWith(key, this.bytes) && (!this.numbered || (following >= 48 && following <= 57));
+    return isInFolder(this.bytes, this.numbered, key);
   }
 
   /** @param {TreeFolder} item */
@@ -159,7 +147,8 @@ export class Folder {
   replace(items, next, isRefresh) {
     const now = performance.now();
     const known = new Map(this.entries.map((entry) => [entry.id, entry]));
-    const entries = items.map((item) => {
+    const later = next ? this.laterFolders.filter((item) => compare(firstOf(item), next) >= 0) : [];
+    const entries = [...items, ...later].map((item) => {
       const found = item.type ? new Key(item, this) : new Folder(bytesOf(item, 'prefix'), item.numbered, this);
       const entry = known.get(found.id) ?? found;
       known.delete(entry.id);
@@ -173,18 +162,52 @@ export class Folder {
     const unlisted = [...known.values()].filter((entry) => entry instanceof Key);
     const gone = unlisted.filter((key) => isRefresh && !isElsewhere(key));
     for (const key of gone) key.remove(now);
-    this.entries = [...entries, ...gone.filter((key) => key.markedUntil > now)];
-    this.entries.sort((a, b) => compare(a.first, b.first));
+    const keys = [...entries.filter((entry) => entry instanceof Key), ...gone.filter((key) => key.markedUntil > now)];
+    this.entries = [...folders, ...keys.sort((a, b) => compare(a.first, b.first))];
     this.items = items;
     this.next = next;
     this.error = '';
   }
+
+  /** Show `laterFolders`. The other entries keep their state, including their counts. */
+  addLaterFolders() {
+    const { next } = this;
+    if (!next) return;
+    /** @param {{first: Bytes}} entry */
+    const isLater = ({ first }) => compare(first, next) >= 0;
+    const known = this.entries.filter((entry) => entry instanceof Folder);
+    const later = this.laterFolders.flatMap((item) => {
+      if (item.type) return [];
+      const found = new Folder(bytesOf(item, 'prefix'), item.numbered, this);
+      const folder = known.find(({ id }) => id === found.id) ?? found;
+      folder.update(item);
+      return isLater(folder) ? [folder] : [];
+    });
+    const keys = this.entries.filter((entry) => entry instanceof Key);
+    this.entries = [...known.filter((folder) => !isLater(folder)), ...later, ...keys];
+  }
+}
+
+/**
+ * Await a read of a folder, and remember whether the node has refused its pattern.
+ * @template Result
+ * @param {Folder} folder
+ * @param {Promise<Result>} read
+ */
+function noteRejection(folder, read) {
+  return read.catch((error) => {
+    folder.isRejected = error instanceof ApiError && error.status === 400;
+    throw error;
+  });
 }
 
 export class KeyTree {
   isStale = false;
-  /** The name of this shard, if other shards have keys too. */
-  shard = '';
+  /**
+   * The shards whose keys are not shown, because they are unavailable.
+   * @type {string[]}
+   */
+  missing = [];
   #query;
   #isActive;
   #onChange;
@@ -195,7 +218,7 @@ export class KeyTree {
 
   /**
    * `query` has `db`, `prefix`, `match` and `type`. Nothing is counted unless `isActive()`.
-   * @param {{db: string, prefix: Bytes, match: Bytes | null, type: string}} query
+   * @param {Search} query
    * @param {() => boolean} isActive
    * @param {() => void} onChange
    */
@@ -235,6 +258,9 @@ export class KeyTree {
     folder.loading?.abort();
     folder.isOpen = false;
     folder.entries = [];
+    folder.laterFolders = [];
+    folder.areFoldersOld = false;
+    folder.foldersFoundAt = 0;
     folder.pages = 1;
     folder.next = null;
     this.#onChange();
@@ -265,19 +291,18 @@ export class KeyTree {
         if (folder.isOpen && !(folder.error && folder.isRejected)) await this.#load(folder, { isRefresh: true });
       }
     });
-    if (this.isStale || this.hasFailed) this.#refreshes = new Pace(REFRESH_SHARE);     // that was waiting, not work
+    if (this.isStale || this.missing.length || this.hasFailed) this.#refreshes = new Pace(REFRESH_SHARE);     // it was waiting
   }
 
-  /** Count the large folders that are new or may have changed. */
+  /** Find the later folders, and count the large ones, if they are new or may have changed. */
   async count() {
     if (this.#isCounting) return;
     this.#isCounting = true;
     try {
       while (this.#isActive()) {
-        const [folder] = this.#folders().filter((each) => each.isCountOld && !each.isRejected)
-          .sort((a, b) => a.countedAt - b.countedAt);
-        if (!folder || !this.#counts.allows(folder.countedAt ? 0 : FIRST_COUNTS_MS)) break;
-        await this.#counts.run(() => this.#countKeys(folder));
+        const [job] = this.#folders().flatMap((folder) => this.#jobsFor(folder)).sort((a, b) => a.doneAt - b.doneAt);
+        if (!job || !this.#counts.allows(job.doneAt ? 0 : FIRST_COUNTS_MS)) break;
+        await this.#counts.run(job.run);
       }
     } catch (error) {     // the next poll retries, and shows an unavailable node
       if (!(error instanceof ApiError) && !this.#closed.signal.aborted) throw error;
@@ -287,18 +312,55 @@ export class KeyTree {
   }
 
   /** @param {Folder} folder */
-  async #countKeys(folder) {
-    let count = 0;
-    /** @type {Bytes | null} */
-    let start = folder.first;
-    for (let left = COUNT_REQUESTS; start && left; left -= 1) {
-      const part = await this.#read(folder, { start, count: true }, this.#closed.signal);
-      count += required(part.count);
-      start = part.next;
-      if (!start || count > folder.count) [folder.count, folder.hasMore] = [count, Boolean(start)];
+  #jobsFor(folder) {
+    const finding = { doneAt: folder.foldersFoundAt, run: () => this.#findFolders(folder) };
+    const counting = { doneAt: folder.countedAt, run: () => this.#countKeys(folder) };
+    if (folder.isRejected) return [];
+    return [...(folder.areFoldersOld ? [finding] : []), ...(folder.isCountOld ? [counting] : [])];
+  }
+
+  /** @param {Folder} folder */
+  async #findFolders(folder) {
+    const wanted = PAGE * folder.pages - folder.items.filter((item) => !item.type).length;
+    /** @type {TreeItem[]} */
+    const found = [];
+    let start = folder.next;
+    /** @param {TreeItem[]} folders */
+    const show = (folders) => {
+      folder.laterFolders = folders;
+      folder.addLaterFolders();
       this.#onChange();
+    };
+    for (let left = SEARCH_REQUESTS; start && left && found.length < wanted && folder.isOpen; left -= 1) {
+      const limit = Math.min(wanted - found.length, MAX_LIMIT);
+      const part = await this.#read(folder, { start, limit, folders: true }, this.#closed.signal);
+      found.push(...part.entries);
+      start = part.next;
+      if (folder.isOpen && !folder.foldersFoundAt) show(found);
     }
+    if (!folder.isOpen) return;
+    show(found);
+    folder.foldersFoundAt = performance.now();
+    folder.areFoldersOld = false;
+  }
+
+  /** @param {Folder} folder */
+  async #countKeys(folder) {
+    /** @param {number} count */
+    const onProgress = (count) => {
+      folder.count = Math.max(folder.count, count);
+      this.#onChange();
+    };
+    const counting = countKeys(this.#paramsOf(folder), this.#closed.signal, COUNT_REQUESTS, onProgress);
+    const { count, hasMore } = await noteRejection(folder, counting);
+    if (!hasMore || count >= folder.count) [folder.count, folder.hasMore] = [count, hasMore];
     [folder.countedAt, folder.isCountOld] = [performance.now(), false];
+    this.#onChange();
+  }
+
+  /** @param {Folder} folder */
+  #paramsOf({ bytes: prefix, numbered }) {
+    return { ...this.#query, prefix, numbered };
   }
 
   /**
@@ -315,13 +377,10 @@ export class KeyTree {
    * @param {AbortSignal} signal
    */
   async #read(folder, options, signal) {
-    const { bytes: prefix, numbered } = folder;
-    const { body, isStale } = await tree({ ...this.#query, prefix, numbered, ...options }, signal).catch((error) => {
-      folder.isRejected = error instanceof ApiError && error.status === 400;
-      throw error;
-    });
-    [this.isStale, this.shard] = [isStale, body.shard ?? ''];
-    return { ...body, next: (body.next ?? body.next_base64) ? bytesOf(body, 'next') : null };
+    const part = await noteRejection(folder, listEntries({ ...this.#paramsOf(folder), ...options }, signal));
+    this.isStale = part.isStale;
+    this.missing = part.missing;
+    return part;
   }
 
   /**
@@ -338,12 +397,15 @@ export class KeyTree {
       for (let left = SEARCH_REQUESTS * (isRefresh ? folder.pages : 1); left && start; left -= 1) {
         this.#onChange();
         const part = await this.#read(folder, { start, limit: Math.min(wanted - items.length, MAX_LIMIT) }, signal);
-        items = [...items, ...required(part.entries)];
+        items = [...items, ...part.entries];
         start = part.next;
         if (items.length >= wanted) break;
         if (!isRefresh) folder.replace(items, start, false);
       }
-      folder.replace(items, start, isRefresh);
+      // The keys of an unavailable shard are not deleted, and those of a returning one have not changed.
+      folder.replace(items, start, isRefresh && !this.missing.length && !folder.lacksShards);
+      folder.lacksShards = this.missing.length > 0;
+      folder.areFoldersOld = start !== null && items.length >= wanted;
     } catch (error) {
       if (error instanceof ApiError) folder.error = error.message;
       else if (!signal.aborted) throw error;

@@ -1,18 +1,32 @@
 // The view of the keys: a search, its tree, and the selected key's value. The address holds all that the user chose.
 
-import { compare, parseKey, parsePattern, showKey } from './bytes.js';
+import { BulkDelete } from './bulk_delete.js';
+import { abbreviate, bytesOf, compare, parseKey, parsePattern, showKey, showPrefix } from './bytes.js';
 import { $, el, plural, reconcile, required, setText } from './dom.js';
 import { Folder, KeyTree } from './key_tree.js';
 import { currentRoute, hrefOf, navigate } from './route.js';
+import { describeMissing, servingShards } from './shards.js';
 import { TreeView } from './tree_view.js';
 import { ValuePane } from './value.js';
 
 const TYPING_MS = 250;
-// Offered until the node reports its limit, which needs the `status` permission.
-const DEFAULT_DATABASES = 16;
-const NO_KEY = { key: '', order: '', at: '' };
+const NO_KEY = { key: '', order: '', at: '', find: '' };
 // On a narrow screen, the value replaces the tree.
 const isNarrow = () => matchMedia('(max-width: 800px)').matches;
+
+/**
+ * Return the `text` and the `href` for each prefix and key that a user may read, prefixes first.
+ * @param {Readable[] | null} readable
+ */
+export function readableLinks(readable) {
+  const links = (readable ?? []).map((each) => {
+    const key = showKey(bytesOf(each, 'key'));
+    const q = showPrefix(bytesOf(each, 'prefix'));
+    const text = abbreviate(key || `${q}*`) + (each.db ? ` in db ${each.db}` : '');
+    return { text, isKey: Boolean(key), href: hrefOf('keys', { db: each.db ?? 0, q, key }) };
+  });
+  return links.sort((a, b) => Number(a.isKey) - Number(b.isKey));
+}
 
 export class KeysView {
   /** @type {RouteParams} */
@@ -21,8 +35,10 @@ export class KeysView {
   #currentTree = null;
   #rows = new TreeView((key, isPassing) => this.#select(key, isPassing));
   #pane = new ValuePane((key) => this.#onWritten(key));
-  /** @type {Pick<Health, 'database_limit' | 'databases'> & {revision?: number}} */
-  #health = { database_limit: DEFAULT_DATABASES, databases: {} };
+  /** @type {Pick<Setup, 'database_limit' | 'console_writes'>} */
+  #setup = { database_limit: 1, console_writes: false };
+  /** @type {Health[]} */
+  #healths = [];
   #isActive;
   #isOld = false;
   #isTyping = false;
@@ -55,22 +71,46 @@ export class KeysView {
       navigate(NO_KEY);
       this.#pane.create(this.#tree.root.bytes);
     });
+    $('delete-all').addEventListener('click', () => {
+      new BulkDelete(this.#query, required(this.#params.q), () => this.#tree.refresh());
+    });
+  }
+
+  /** @param {Setup} setup */
+  configure(setup) {
+    this.#setup = setup;
+    $('new-key').hidden = !setup.console_writes;
+    $('delete-all').hidden = !setup.console_writes || !this.#params.q;
+    setText($('keys-mode'), setup.console_writes ? '' : 'read-only: console.writes is off');
+    this.#pane.configure(setup);
+  }
+
+  /**
+   * Link to the keys that a user may read, unless these are all.
+   * @param {Readable[] | null} readable
+   */
+  showReadable(readable) {
+    $('readable').hidden = !readable;
+    setText($('readable-title'), readable?.length ? 'You may read' : 'You may read no prefix');
+    reconcile($('readable-links'), readableLinks(readable), ({ href }) => href, ({ href }) => el('a', { href }),
+      (link, { text }) => setText(link, text));
   }
 
   /**
    * Show the parameters of the address.
    * @param {RouteParams} route
    */
-  async show({ db = '0', q = '', type = '', key = '', order = '', at = '' }) {
-    const [before, params] = [this.#params, { db, q, type, key, order, at }];
+  async show({ db = '0', q = '', type = '', key = '', order = '', at = '', find = '' }) {
+    const [before, params] = [this.#params, { db, q, type, key, order, at, find }];
     /** @param {...(keyof typeof params)} names */
     const differs = (...names) => names.some((name) => before[name] !== params[name]);
     this.#params = params;
     this.#isTyping = false;
     $('back').href = hrefOf('keys', { db: Number(db), q, type });
+    $('delete-all').hidden = !this.#setup.console_writes || !q;
     $('view-keys').classList.toggle('has-key', Boolean(key));
     if (differs('db', 'q', 'type')) this.#startSearch();
-    if (differs('db', 'key', 'order', 'at')) this.#openValue();
+    if (differs('db', 'key', 'order', 'at', 'find')) this.#openValue();
     // The row of the previous key is still the selected one.
     if (differs('key') && isNarrow()) (key ? $('back') : this.#rows.selectedRow)?.focus();
     this.#draw();
@@ -81,20 +121,19 @@ export class KeysView {
   }
 
   /**
-   * Refresh what may have changed. `view` is the cluster's overview, or null if it cannot be read.
-   * @param {Overview | null} view
+   * Refresh what may have changed. `views` are the overviews of the shards, or none if the user may not see them.
+   * @param {Overview[]} views
    */
-  update(view) {
-    const hasChanged = !view || view.health.revision !== this.#health.revision || this.#tree.isStale;
-    if (view) {
-      this.#health = view.health;
-      $('new-key').hidden = !view.console_writes;
-      setText($('keys-mode'), view.console_writes ? '' : 'read-only: console.writes is off');
-      this.#pane.configure(view);
-      this.#showDatabases();
-    }
+  update(views) {
+    const healths = views.map(({ health }) => health);
+    /** @param {Health[]} all */
+    const revisions = (all) => all.map(({ revision, leader }) => [revision, Boolean(leader)]).join();
+    const isPartial = views.length < Math.max(1, servingShards().length) || this.#tree.missing.length > 0;
+    const hasChanged = isPartial || revisions(healths) !== revisions(this.#healths) || this.#tree.isStale;
+    this.#healths = healths;
+    this.#showDatabases();
     this.#isOld ||= hasChanged || this.#tree.hasFailed;
-    if (hasChanged || this.#pane.hasFailed || this.#pane.isOnOtherShard) this.#pane.refresh();
+    if (hasChanged || this.#pane.hasFailed) this.#pane.refresh();
     if (this.#isOld && this.#tree.mayRefresh) {
       this.#isOld = false;
       this.#tree.refresh();
@@ -107,6 +146,12 @@ export class KeysView {
   /** The tree of the current search. The first `show` starts one. */
   get #tree() {
     return required(this.#currentTree);
+  }
+
+  /** @returns {Search} */
+  get #query() {
+    const { db = '0', q = '', type = '' } = this.#params;
+    return { db, type, ...parsePattern(q) };
   }
 
   get #chosen() {
@@ -128,12 +173,12 @@ export class KeysView {
     this.#showDatabases();
     [$('database').value, $('type').value, $('pattern').value] = [db, type, q];
     this.#currentTree?.close();
-    this.#currentTree = new KeyTree({ db, type, ...parsePattern(q) }, this.#isActive, () => this.#draw());
+    this.#currentTree = new KeyTree(this.#query, this.#isActive, () => this.#draw());
   }
 
   #openValue() {
-    const { db = '0', order, at } = this.#params;
-    this.#pane.open(db, this.#chosen, { reverse: order === 'desc', start: at });
+    const { db = '0', order, at, find } = this.#params;
+    this.#pane.open(db, this.#chosen, { reverse: order === 'desc', start: at, find });
   }
 
   /**
@@ -156,10 +201,11 @@ export class KeysView {
   }
 
   #showDatabases() {
-    const { databases: counts, database_limit: limit } = this.#health;
-    const numbers = new Set([...[...Array(limit).keys()].map(String), this.#params.db ?? '0']);
-    reconcile($('database'), numbers, String, (db) => el('option', { value: db }),
-      (option, db) => setText(option, counts[db] > 0 ? `${db} (${plural(counts[db], 'key')})` : db));
+    const numbers = new Set([...[...Array(this.#setup.database_limit).keys()].map(String), this.#params.db ?? '0']);
+    reconcile($('database'), numbers, String, (db) => el('option', { value: db }), (option, db) => {
+      const count = this.#healths.reduce((sum, { databases }) => sum + (databases[db] ?? 0), 0);
+      setText(option, count ? `${db} (${plural(count, 'key')})` : db);
+    });
   }
 
   #draw() {
@@ -168,10 +214,10 @@ export class KeysView {
   }
 
   #summary() {
-    const { root: { entries, next, loading }, shard, isStale } = this.#tree;
+    const { root: { entries, next, loading }, missing, isStale } = this.#tree;
     const count = entries.reduce((sum, entry) => sum + entry.count, 0);
-    const where = `${shard && ` on shard ${shard}`}${isStale ? ', possibly stale: no leader' : ''}`;
-    const hasMore = next || entries.some((entry) => entry instanceof Folder && entry.hasMore);
+    const where = `${isStale ? ', possibly stale: no leader' : ''}${describeMissing(missing)}`;
+    const hasMore = next || missing.length || entries.some((entry) => entry instanceof Folder && entry.hasMore);
     if (count) return `${hasMore ? 'At least ' : ''}${plural(count, 'key')}${where}`;
     if (loading && !loading.isRefresh) return 'Searching…';
     const hint = /^[^*?[]+$/.test(this.#params.q ?? '')

@@ -64,9 +64,23 @@ function setProse(element, text) {
   element.replaceChildren(...text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : part)));
 }
 
-/** @param {Overview} view */
-export function showProblems(view) {
-  const problems = [...problemsOf(view)];
+/**
+ * Return the problems of all shards, the serious ones first.
+ * @param {Overview[]} views
+ */
+function problemsOfAll(views) {
+  const found = views.flatMap((view) => [...problemsOf(view)].map(([tone, text, remedy]) => {
+    const isNamed = !view.shards.length || /^shard /.test(text);
+    return [tone, isNamed ? text : `Shard ${view.cluster}: ${text}`, remedy];
+  }));
+  // Each shard reports an unreachable one, with a cause of its own.
+  const distinct = new Map(found.map((problem) => [problem[1].replace(/(is unreachable):.*/s, '$1'), problem]));
+  return [...distinct.values()].sort(([a], [b]) => Number(b === 'bad') - Number(a === 'bad'));
+}
+
+/** @param {Overview[]} views */
+export function showProblems(views) {
+  const problems = problemsOfAll(views);
   reconcile($('problems'), problems.entries(), ([at]) => `${at}`, () => el('li', {}, el('p'), el('p')),
     (row, [, [tone, text, remedy]]) => {
       row.className = `banner ${tone}`;
@@ -84,8 +98,6 @@ export function showProblems(view) {
  * @param {string} node
  */
 function describeFailure({ status, message }, node) {
-  if (status === 401) return `Not signed in: ${message}. Reload the page to sign in.`;
-  if (status === 403) return `Cannot show the cluster: ${message}. You can still browse the keys that you may read.`;
   if (status) return `${node} responded with an error: ${message}. Retrying.`;
   return `${node} is not responding. Retrying; if it is down, open the console of another node.`;
 }
@@ -113,7 +125,7 @@ export function showLive(state, sinceResponseMs, failure) {
     paused: 'Paused',
     lost: sinceResponseMs === null ? 'No response' : `Disconnected for ${formatDuration(sinceResponseMs)}`,
   };
-  if (failure?.status) texts.lost = { 401: 'Not signed in', 403: 'Permission denied' }[failure.status] ?? 'Error';
+  if (failure?.status) texts.lost = { 401: 'Not logged in', 429: 'Limited' }[failure.status] ?? 'Error';
   $('live').dataset.state = state;
   setText($('live-text'), texts[state]);
 }

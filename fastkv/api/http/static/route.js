@@ -2,7 +2,7 @@
 
 import { required } from './dom.js';
 
-const VIEWS = ['overview', 'keys', 'diagnosis', 'cluster'];
+const VIEWS = ['overview', 'keys', 'command', 'diagnosis', 'cluster'];
 
 /**
  * Return the current `view` and its `params`.

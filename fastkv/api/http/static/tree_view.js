@@ -149,7 +149,8 @@ export class TreeView {
     row.className = key.gone ? 'gone' : key.markedUntil > now ? 'changed' : '';
     row.ariaSelected = String(chosen !== null && compare(chosen, key.bytes) === 0);
     setText(expiry, key.gone ? '' : labels.filter(Boolean).join(', '));
-    setText(size, key.gone || `${key.type} · ${(['string', 'json'].includes(key.type) ? formatBytes : formatInt)(key.length)}`);
+    const format = ['string', 'json'].includes(key.type) ? formatBytes : formatInt;
+    setText(size, key.gone || `${key.type} · ${format(key.length)}`);
   }
 
   /** @param {Row | undefined} entry */

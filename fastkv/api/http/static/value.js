@@ -1,7 +1,7 @@
 // The value pane: shows a value as JSON, text, hex or base64, and edits or deletes it if `console.writes` is enabled.
 // A collection is shown as a table.
 //
-// Every write is conditional on the revision that was shown, so it never overwrites a value that the user has not seen.
+// A write of a value is conditional on the revision that was shown, so it overwrites none that the user has not seen.
 // It also carries an idempotency key, so it can be retried if the response is lost. On a conflict, the pane shows the
 // other client's value and offers to overwrite it.
 
@@ -11,12 +11,14 @@ import {
   toBase64,
 } from './bytes.js';
 import { BytesInput, ESCAPES } from './bytes_input.js';
-import { consoleOf, shardOf } from './cluster.js';
+import { askFirst } from './dialog.js';
 import {
-  $, el, focusedElement, formatBytes, formatDateTime, formatInt, query, required, rescueFocus, setText,
+  $, el, focusedElement, formatBytes, formatDateTime, formatInt, query, queryAll, required, rescueFocus, setText,
 } from './dom.js';
+import { openEditor } from './element_editor.js';
 import { ElementTable } from './elements.js';
 import { formatJson } from './json.js';
+import { openRename, openTtl } from './key_dialogs.js';
 import { hrefOf } from './route.js';
 
 /**
@@ -33,6 +35,7 @@ import { hrefOf } from './route.js';
  */
 
 const SHOWN_BYTES = 65_536;
+const TYPES = ['string', 'list', 'hash', 'set', 'zset', 'stream', 'json'];
 /** @type {Record<string, (bytes: Bytes) => string | null>} */
 const VIEWS = { JSON: formatJson, Text: textOf, Hex: hexDump, Base64: toBase64 };
 
@@ -45,9 +48,6 @@ export class ValuePane {
   #shown = null;
   /** @type {Position} */
   #position = {};
-  /** @type {Shard[]} */
-  #shards = [];
-  #cluster = '';
   #view = 'JSON';
   #writes = false;
   /** @type {HTMLElement | null} */
@@ -68,13 +68,8 @@ export class ValuePane {
     this.#onWritten = onWritten;
   }
 
-  /**
-   * Apply the cluster's overview: whether editing is enabled, and the shards.
-   * @param {Overview} view
-   */
-  configure({ console_writes: writes, shards, cluster }) {
-    this.#shards = shards;
-    this.#cluster = cluster;
+  /** @param {Setup} setup */
+  configure({ console_writes: writes }) {
     if (writes === this.#writes) return;
     this.#writes = writes;
     this.#shown?.table?.root.remove();
@@ -82,7 +77,7 @@ export class ValuePane {
   }
 
   /**
-   * Show a key's value, or nothing for null. A collection opens at `position`, which has `reverse` and `start`.
+   * Show a key's value, or nothing for null. A collection opens at `position`.
    * @param {string} db
    * @param {Bytes | null} key
    * @param {Position} position
@@ -99,13 +94,7 @@ export class ValuePane {
 
   /** Whether the value should be read again even if nothing has changed. */
   get hasFailed() {
-    return this.#shown ? Boolean(this.#shown.table?.hasFailed) : this.#isUnavailable;
-  }
-
-  /** Whether the key is on another shard, whose changes this node's revision does not show. */
-  get isOnOtherShard() {
-    const owner = this.#key && shardOf(this.#shards, this.#key);
-    return owner ? owner.name !== this.#cluster : false;
+    return this.#shown ? Boolean(this.#shown.table?.isOutdated) : this.#isUnavailable;
   }
 
   /** Return whether another key may be shown. Ask the user if that would discard an edit. */
@@ -157,7 +146,7 @@ export class ValuePane {
       const kept = isRefresh && this.#shown?.key === key && this.#shown.table?.type === body.type;
       const type = body.type === 'json' ? undefined : body.type;
       const table = type && (kept ? this.#shown?.table : this.#newTable(key, type));
-      await table?.load();
+      await table?.refresh();
       if (loading.signal.aborted || key !== this.#key || this.#form) return;
       const expiry = expiryOf(body);
       const bytes = bytesOf(body, 'value');
@@ -214,20 +203,10 @@ export class ValuePane {
    * @param {Bytes} key
    */
   #showError({ code, message, status }, key) {
-    this.#isUnavailable = isAddressable(key) && (!status || status >= 500);
-    const owner = code === 'MOVED' && shardOf(this.#shards, key);
-    const db = Number(this.#db);
-    /**
-     * @param {string} href
-     * @param {string} text
-     */
-    const link = (href, text) => el('a', { href, 'data-role': 'go' }, text);
-    if (owner) {
-      const href = consoleOf(owner) + hrefOf('keys', { db, key: showKey(key) });
-      this.#empty(`The key belongs to shard ${owner.name}.`, 'bad', link(href, 'Open it there'));
-    } else if (code === 'KEY_NOT_FOUND') {
-      const href = hrefOf('keys', { db, q: showPrefix(key) });
-      this.#empty('The key does not exist.', 'bad', link(href, 'Find keys that start with it'));
+    this.#isUnavailable = isAddressable(key) && (!status || status === 429 || status >= 500);
+    if (code === 'KEY_NOT_FOUND') {
+      const href = hrefOf('keys', { db: Number(this.#db), q: showPrefix(key) });
+      this.#empty('The key does not exist.', 'bad', el('a', { href, 'data-role': 'go' }, 'Find keys that start with it'));
     } else this.#empty(message, 'bad');
   }
 
@@ -294,6 +273,8 @@ export class ValuePane {
     return el('div', { class: 'actions' },
       this.#shown?.table ? null : el('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() },
         'Edit'),
+      el('button', { type: 'button', 'data-role': 'ttl', click: () => this.#editTtl() }, 'TTL'),
+      el('button', { type: 'button', 'data-role': 'rename', click: () => this.#rename() }, 'Rename'),
       el('button', { type: 'button', 'data-role': 'delete', class: 'danger', click: () => this.#confirmDelete() },
         'Delete'));
   }
@@ -320,9 +301,38 @@ export class ValuePane {
     const input = new BytesInput(name, prefix, ESCAPES, (text) => this.#note('bad', text));
     name.addEventListener('input', () => this.#clearConflict());
     const blank = { bytes: new Uint8Array(), etag: null, expiry: {}, type: undefined };
-    const fields = [el('label', { for: 'new-name' }, 'Key'), name, input.toggle];
-    this.#openForm('New key', fields, blank, () => input.read() ?? new Uint8Array());
+    const type = el('select', { id: 'new-type' }, ...TYPES.map((each) => el('option', {}, each)));
+    type.addEventListener('change', () => {
+      const isCollection = !['string', 'json'].includes(type.value);
+      for (const part of queryAll(this.#host, '#edited, [for=edited]')) part.hidden = isCollection;
+      setText(this.#formPart('again'), isCollection ? 'Add the first element' : 'Save');
+      this.#clearConflict();
+    });
+    const fields = [el('label', { for: 'new-name' }, 'Key'), name, input.toggle,
+      el('label', { for: 'new-type' }, 'Type'), type];
+    this.#openForm('New key', fields, blank, () => input.read() ?? new Uint8Array(), () => type.value);
     name.focus();
+  }
+
+  #editTtl() {
+    const { key, expiry } = required(this.#shown);
+    openTtl(this.#db, key, expiry, () => this.#showWritten(key));
+  }
+
+  #rename() {
+    openRename(this.#db, required(this.#key), (name) => this.#showWritten(name));
+  }
+
+  /**
+   * Show a key after a write by this pane, or nothing after a delete.
+   * @param {Bytes | null} key
+   */
+  async #showWritten(key) {
+    [this.#form, this.#key] = [null, key];
+    this.#onWritten(key);
+    if (key) await this.#load();
+    else this.#empty('Deleted.');
+    rescueFocus(this.#host);
   }
 
   #edit() {
@@ -335,9 +345,10 @@ export class ValuePane {
    * @param {HTMLElement[]} fields
    * @param {Pick<Shown, 'bytes' | 'etag' | 'expiry' | 'type'>} edited
    * @param {() => Bytes} keyOf
+   * @param {() => string} [typeOf]
    */
-  #openForm(title, fields, { bytes, etag, expiry, type }, keyOf) {
-    const isText = type === 'json' || isPlain(bytes);
+  #openForm(title, fields, { bytes, etag, expiry, type: stored }, keyOf, typeOf = () => stored ?? 'string') {
+    const isText = stored === 'json' || isPlain(bytes);
     const area = el('textarea', { id: 'edited', rows: 10, spellcheck: 'false' });
     area.defaultValue = isText ? required(textOf(bytes)) : toBase64(bytes);
     let sent = '';
@@ -350,10 +361,16 @@ export class ValuePane {
       const attempt = JSON.stringify([toBase64(key), area.value, over]);
       if (attempt !== sent) [sent, idempotencyKey, expiryQuery] = [attempt, newIdempotencyKey(), expiryParams(kept)];
       if (!value || !key.length) return;
+      const type = typeOf();
+      if (type !== 'string' && type !== 'json') {
+        openEditor(this.#db, key, /** @type {CollectionType} */ (type), undefined, () => this.#showWritten(key), true);
+        return;
+      }
       // A put would turn a document into a string.
-      const edit = { type, remove: { value: textOf(replaced) }, add: { value: area.value } };
+      const condition = over === null ? { create: true } : { remove: { value: textOf(replaced) ?? '' } };
       /** @param {string} db */
-      const send = (db) => (type ? editElement(db, key, edit) : put(db, key, value, over, idempotencyKey, expiryQuery));
+      const send = (db) => (type === 'json' ? editElement(db, key, { type, ...condition, add: { value: area.value } })
+        : put(db, key, value, over, idempotencyKey, expiryQuery));
       await this.#write(send, key, key);
     };
     this.#conflictAction = { over: 'Overwrite', recreate: 'Recreate key', isText, keyOf, run: save };
@@ -397,19 +414,12 @@ export class ValuePane {
     query(this.#host, '[data-role="edit"]')?.focus();
   }
 
-  #confirmDelete() {
-    const dialog = $('confirm');
-    const { etag } = required(this.#shown);
-    const idempotencyKey = newIdempotencyKey();
+  async #confirmDelete() {
+    const { key, etag, table } = required(this.#shown);
     const from = Number(this.#db) ? ` from database ${this.#db}` : '';
-    setText($('confirm-text'), `Delete ${abbreviate(showKey(required(this.#key)))}${from}?`);
-    $('confirm-yes').onclick = () => {
-      dialog.close();
-      this.#delete(etag, idempotencyKey);
-    };
-    $('confirm-no').onclick = () => dialog.close();
-    dialog.showModal();
-    $('confirm-no').focus();
+    const question = `Delete ${abbreviate(showKey(key))}${table ? ' with all its elements' : ''}${from}?`;
+    // A busy collection changes faster than anyone can confirm its revision.
+    if (await askFirst(question, 'Delete')) await this.#delete(table ? null : etag, newIdempotencyKey());
   }
 
   /**
@@ -520,12 +530,7 @@ export class ValuePane {
     this.#loading?.abort();     // it would show the conflict early, and the buttons would then move under the pointer
     try {
       await send(this.#db);
-      if (this.#form !== form) return;
-      [this.#form, this.#key] = [null, written];
-      this.#onWritten(written);
-      if (written) await this.#load();
-      else this.#empty('Deleted.');
-      rescueFocus(this.#host);
+      if (this.#form === form) await this.#showWritten(written);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (this.#form !== form) return;
@@ -544,7 +549,9 @@ export class ValuePane {
 function describeFailure(error) {
   if (error.code === 'PRECONDITION_FAILED') {
     const now = error.body.revision;
-    if (now === undefined && error.message.includes('document')) return 'Nothing was changed: it has changed.';
+    if (error.message.endsWith('; nothing was done') && now === undefined) {      // from POST /elements
+      return `Nothing was changed: ${error.message.split(';')[0]}.`;
+    }
     return `Nothing was changed: ${now ? `the key is now at revision ${now}` : 'the key no longer exists'}.`;
   }
   if (error.isUnknown) return `${error.message} The write may or may not have been applied; it is safe to retry.`;
