@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Sequence
+from itertools import product
 from operator import truediv
 from pathlib import Path
 from statistics import mean, median
@@ -185,12 +186,11 @@ def _scaling(results: Results) -> Rows:
 
 
 def _shards(results: Results) -> Rows:
-    counts = "2", "4", "16"
-    yield "Shards", *counts
-    for unit, label in ("µs/write", "CPU µs per write"), ("their requests/s", "Their requests per second"):
-        for state in "idle", "saturated":
-            rounds = (_of_shards(results["independence"], f"{count} shards, others {state}", unit) for count in counts)
-            yield f"{label}, others {state}", *map(median, rounds)
+    yield "Shards", "The other shards are", "CPU time per write, µs", "Polls received per second"
+    for count, state in product(("2", "4", "16"), ("idle", "saturated")):
+        row = f"{count} shards, others {state}"
+        rounds = (_of_shards(results["independence"], row, unit) for unit in ("µs/write", "their requests/s"))
+        yield count, state, *map(median, rounds)
 
 
 def _overhead(results: Results) -> Rows:

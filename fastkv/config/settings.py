@@ -267,16 +267,20 @@ class RaftSettings:
     )
     heartbeat_timeout_ms: int = integer(25, "ms", 5, 200_000, "The interval between the leader's heartbeats.")
     max_append_bytes: int = integer(
-        1 * MIB, "bytes", 4 * KIB, 8 * MIB, "The maximum size of the entries in one message."
+        1 * MIB, "bytes", 4 * KIB, 8 * MIB, "Advanced: the maximum size of the entries in one message."
     )
-    max_append_entries: int = integer(16_384, "entries", 1, 1_000_000, "The maximum number of entries in one message.")
-    max_inflight_bytes: int = integer(8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The maximum data in flight to one follower.")
+    max_append_entries: int = integer(
+        16_384, "entries", 1, 1_000_000, "Advanced: the maximum number of entries in one message."
+    )
+    max_inflight_bytes: int = integer(
+        8 * MIB, "bytes", 4 * KIB, 1 * GIB, "Advanced: the maximum data in flight to one follower."
+    )
     max_uncommitted_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 4 * GIB,
-        "The maximum size of uncommitted entries. Beyond it, writes are rejected as OVERLOADED.",
+        "Advanced: the maximum size of uncommitted entries. Beyond it, writes are rejected as OVERLOADED.",
     )
     log_memory_bytes: int = integer(
-        64 * MIB, "bytes", 1 * MIB, 16 * GIB, "The amount of log kept in memory for lagging followers."
+        64 * MIB, "bytes", 1 * MIB, 16 * GIB, "Advanced: the amount of log kept in memory for lagging followers."
     )
     snapshot_log_bytes: int = integer(
         256 * MIB, "bytes", 64 * KIB, 1024 * GIB,
@@ -284,10 +288,10 @@ class RaftSettings:
         "instead. Until it has caught up, more is kept: four times this value, or twice the size of the store.",
     )
     snapshot_chunk_bytes: int = integer(
-        256 * KIB, "bytes", 4 * KIB, 8 * MIB, "The amount of snapshot data in one message."
+        256 * KIB, "bytes", 4 * KIB, 8 * MIB, "Advanced: the amount of snapshot data in one message."
     )
     snapshot_window_bytes: int = integer(
-        2 * MIB, "bytes", 4 * KIB, 256 * MIB, "The maximum snapshot data in flight to one node."
+        2 * MIB, "bytes", 4 * KIB, 256 * MIB, "Advanced: the maximum snapshot data in flight to one node."
     )
     snapshot_timeout_ms: int = integer(
         1000, "ms", 10, 600_000,
@@ -650,7 +654,8 @@ class ConsoleSettings:
 
     enabled: bool = setting(True, Rule(bool, "Whether the [web console](console.md) is served."))
     writes: bool = setting(
-        False, Rule(bool, "Whether the console can change keys. This does not restrict writes through `/kv`.")
+        False,
+        Rule(bool, "Whether the console can change keys, and run commands that write. The APIs are unaffected."),
     )
 
 

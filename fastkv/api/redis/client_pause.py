@@ -1,4 +1,4 @@
-"""The state of CLIENT PAUSE on one node (docs/adr/0081).
+"""The state of CLIENT PAUSE on one node (docs/adr/0148).
 
 During a pause, the connections leave every command to `dispatch`, which holds it here. The compiled path has no check.
 """
