@@ -15,7 +15,7 @@ def counterpart(directory: Path) -> Path:
 
 
 def test_a_directory_mirrors_a_package_or_is_documented():
-    section = (ROOT / "docs" / "testing.md").read_text().split("## Directory layout")[1].split("\n## ")[0]
+    section = (ROOT / "tests" / "README.md").read_text().split("## Directory layout")[1].split("\n## ")[0]
     others = {path.parent.relative_to(ROOT) for path in MODULES if not counterpart(path.parent).is_dir()}
     assert not [directory for directory in others if f"`{directory}/`" not in section]
 

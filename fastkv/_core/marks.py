@@ -1,4 +1,4 @@
-"""Coverage marks, with which a test of a race shows that it has reached a rare branch (docs/testing.md).
+"""Coverage marks, with which a test of a race shows that it has reached a rare branch (tests/README.md).
 
 Only tests read the counts, so a mark cannot change what the code does. A mark costs nothing unless its branch is taken.
 """

@@ -1,1 +1,1 @@
-"""Message types and thin codecs for the client and peer protocols, which docs/protocol.md specifies."""
+"""Message types and thin codecs for the client protocol (docs/protocol.md) and the peer protocol (README.md)."""

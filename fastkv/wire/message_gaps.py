@@ -1,4 +1,4 @@
-"""Encodes and decodes the PUBLISH frames that report a gap instead of carrying a message (docs/protocol.md)."""
+"""Encodes and decodes the PUBLISH frames that report a gap instead of carrying a message (README.md)."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Clusters of real nodes for tests, and their clients. See docs/testing.md."""
+"""Clusters of real nodes for tests, and their clients. See tests/README.md."""

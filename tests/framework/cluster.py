@@ -1,4 +1,4 @@
-"""The cluster interface of the tests: `fastkv.chaos.local.cluster`, and what only tests need. See docs/testing.md."""
+"""The cluster interface of the tests: `fastkv.chaos.local.cluster`, and what only tests need. See tests/README.md."""
 
 from __future__ import annotations
 

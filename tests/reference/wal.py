@@ -1,4 +1,4 @@
-"""A reference reader of the write-ahead log, based only on docs/architecture/wal.md.
+"""A reference reader of the write-ahead log, based only on fastkv/storage/wal/README.md and the page that it names.
 
 It shares no code with the production reader, and raises `Unreadable` for a torn or corrupt log. A test that reads the
 same directory with both therefore shows that the production writer follows the document.

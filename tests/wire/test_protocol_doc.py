@@ -45,7 +45,7 @@ from tests.wire.examples import (
     u64,
 )
 
-PAGE = (Path(__file__).parents[2] / "docs" / "protocol.md").read_text()
+PAGE = "".join((Path(__file__).parents[2] / name).read_text() for name in ("docs/protocol.md", "fastkv/wire/README.md"))
 
 
 WRITTEN = [

@@ -1,6 +1,6 @@
 """Encoding, parsing and validation of write-ahead log records, singly and in runs.
 
-docs/architecture/wal.md specifies the format. A lightly loaded cluster writes one small entry per record, so a few
+storage/wal/README.md specifies the format. A lightly loaded cluster writes one small entry per record, so a few
 segments can hold a million records. Recovery therefore scans them here and receives whole runs.
 """
 

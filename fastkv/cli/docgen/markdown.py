@@ -6,7 +6,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from fastkv.cli.docgen.model import Command, Option, Paragraph, is_example
+from fastkv.cli.docgen.model import Command, Option
 
 SHARED_BY = 5
 """An option is described under "Shared options" if at least this many commands define it identically."""
@@ -18,8 +18,10 @@ HEAD = """\
 <!-- Generated from the commands by `scripts/docs.sh update` (fastkv/cli/docgen). Do not edit. -->
 # Command line reference
 
-`fastkv` is the same as `python -m fastkv`. Every command has `--help`, with examples. Colours and progress bars appear
-only on a terminal, and `NO_COLOR` disables colours.
+This page lists the commands and their options. `--help` and `fastkv man | man -l -` add details and examples.
+
+`fastkv` is the same as `python -m fastkv`. Colours and progress bars appear only on a terminal, and `NO_COLOR` disables
+colours.
 
 ## Exit statuses and errors
 
@@ -104,42 +106,23 @@ def _wrapped(text: str) -> str:
 
 
 def _section(command: Command, homes: Mapping[Option, Command], *, is_group: bool) -> Iterator[str]:
-    """Yield a command's lines. A group's usage and examples would only repeat those of its commands."""
+    """Yield a command's lines. A group's usage would only repeat those of its commands."""
     yield f"\n## {command.name}\n"
     if not is_group and (arguments := command.usage.removeprefix("[OPTIONS]")):
         yield f"`{command.name}{arguments}`\n"
-    for paragraph in command.paragraphs:
-        if not is_example(paragraph):
-            yield from _paragraph(paragraph)
+    yield "\n".join(map(_escaped, command.paragraphs[0].lines)) + "\n"
     options = [option for option in command.options if option in homes]
     counts = Counter(homes[option] for option in options)
     linked = [home for home, count in counts.items() if home != command and count >= LINKED_FROM]
     own = [option for option in options if homes[option] not in linked]
-    if len(own) > 1:        # the example of a simpler command would only repeat its usage
-        yield from _example(command, own)
-    if own:
-        yield from ("| Option | Description |", "|---|---|", *map(_row, own))
+    yield from (f"* `{option.spelling}`: {_escaped(option.help)}" for option in own)
     for home in linked:
         flags = ", ".join(f"`{option.flag}`" for option in options if homes[option] == home)
         yield "\n" + _wrapped(f"Options as for {_link(home)}: {flags}.")
 
 
-def _example(command: Command, options: Iterable[Option]) -> list[str]:
-    """Return the first example that uses one of the options, if there is one."""
-    flags = {option.flag for option in options}
-    return [f"```text\n{line}\n```\n" for line in command.examples if flags & set(line.split())][:1]
-
-
 def _row(option: Option) -> str:
     return f"| `{_cell(option.spelling)}` | {_cell(_escaped(option.help))} |"
-
-
-def _paragraph(paragraph: Paragraph) -> Iterator[str]:
-    if paragraph.verbatim:
-        body = "\n".join(paragraph.lines)
-        yield f"```text\n{body}\n```\n"
-    else:
-        yield "\n".join(map(_escaped, paragraph.lines)) + "\n"
 
 
 def _escaped(text: str) -> str:

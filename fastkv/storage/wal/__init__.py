@@ -1,1 +1,1 @@
-"""The write-ahead log. The entry point is `wal.Wal`; docs/architecture/wal.md specifies the format."""
+"""The write-ahead log. The entry point is `wal.Wal`; README.md specifies the format."""

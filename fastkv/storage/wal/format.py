@@ -1,4 +1,4 @@
-"""Encodes and parses segment headers and records. docs/architecture/wal.md is the specification.
+"""Encodes and parses segment headers and records. README.md is the specification.
 
 A *log position* is one number, with the segment ID in the upper 32 bits and the byte offset in the lower 32. Positions
 order all records of a log. Each record contains its own position, so a misplaced record is never valid.

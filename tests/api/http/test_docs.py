@@ -31,7 +31,7 @@ def test_every_parameter_is_documented(name: str) -> None:
 def test_limits_are_those_of_the_code() -> None:
     assert f"at most {protocol.MAX_DISPATCHED} requests per connection" in TEXT
     for state, sentence in [
-        (State.RECEIVING, "a request, and each MiB of a large one, must arrive within"),
-        (State.IDLE, "an idle connection is closed after"),
+        (State.RECEIVING, "must arrive within"),
+        (State.IDLE, "An idle connection is closed after"),
     ]:
-        assert f"| {sentence} | {server.TIME_LIMITS_S[state]:.0f} s |" in TEXT
+        assert f"{sentence} {server.TIME_LIMITS_S[state]:.0f} s." in TEXT

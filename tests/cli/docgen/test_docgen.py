@@ -102,8 +102,9 @@ def test_each_option_is_found_from_its_command(page: str) -> None:
         for option in command.options:
             if not option.is_help:
                 home = "Shared options" if option in shared else homes.pop(option.flag, command.name)
-                assert row_of(option) in section_of(page, home)
-                assert (row_of(option) in section) == (home == command.name)
+                item = f"* `{option.spelling}`: {option.help}\n".replace("\\", "")
+                assert (row_of(option) if option in shared else item) in section_of(page, home) + "\n"
+                assert (item in section + "\n") == (home == command.name)
         assert not homes
 
 

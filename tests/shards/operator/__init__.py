@@ -1,4 +1,4 @@
-"""A seeded test that makes operators' mistakes on real processes. See docs/testing.md.
+"""A seeded test that makes operators' mistakes on real processes. See tests/README.md.
 
 * `plan`: what a seed selects; `episodes`: the operator's tasks, with their mistakes; `actions`: the steps of those
 * `model`: what must be true; `probes`: what the nodes do; `checks`: compares both with the commands' output

@@ -305,8 +305,8 @@ def test_metrics(tmp_path: Path) -> None:
 
 
 def test_the_documented_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    document = (Path(__file__).parents[3] / "docs" / "architecture" / "wal.md").read_text()
-    example = bytes.fromhex(document.partition("### Example")[2].split("```")[1])
+    document = (Path(__file__).parents[3] / "fastkv" / "storage" / "wal" / "README.md").read_text()
+    example = bytes.fromhex(document.partition("## Example")[2].split("```")[1])
     monkeypatch.setattr(os, "urandom", lambda n: bytes(range(1, n + 1)))
     with opened(tmp_path) as wal:
         write(wal, Segment(1, 1, EntryBatch(bytes.fromhex("0200000001000000") + b"hi", 1)))
