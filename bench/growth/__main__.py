@@ -68,7 +68,8 @@ async def run(cases: Sequence[Case], axes: Sequence[Axis], directory: Path) -> l
                     own: (baseline, partial(large.measure, case, own.value * FACTOR)),
                     Axis.STORE: (partial(small.measure, case, own.value), baseline),
                 }
-                for axis in filter(axes.__contains__, pairs):
+                # The store comes first, because a large case can leave tombstones until the next checkpoint.
+                for axis in filter(axes.__contains__, reversed(pairs)):
                     try:
                         results.append(result := await compare(case, axis, *pairs[axis], large.wait_until_idle))
                     except Exception as error:

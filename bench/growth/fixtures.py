@@ -58,7 +58,8 @@ def _lease(lease_id: int, size: int) -> Iterator[Step]:
 
 def _document(key: str, size: int) -> Iterator[Step]:
     fields = {"array": list(range(size)), "object": {}, "number": 0, "string": "", "boolean": True}
-    yield Step("redis", "JSON.SET", [key, "$", json.dumps(fields)], {})
+    template = json.dumps(fields).replace("{", "{{").replace("}", "}}")
+    yield Step("redis", "JSON.SET", [key, "$", template], {})
 
 
 def _store(prefix: str, size: int) -> Iterator[Step]:
