@@ -129,6 +129,5 @@ class Peers:
         parts = self._parts
         parts.versions.prepare_bootstrap(parts.ticks.now)
         if self._campaigns_first and parts.raft.term == 0 and not parts.raft.awaits_members:
-            self._campaigns_first = False
-            parts.raft.campaign()
+            parts.raft.campaign()       # repeated until a term begins, because a pre-vote may be lost
             parts.ingress.request_wake()

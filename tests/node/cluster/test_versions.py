@@ -154,6 +154,17 @@ def test_the_first_entry_has_the_version_that_all_members_support(version: int) 
     assert bool(first.limits) == (version >= LIMITS_MIN_VERSION)
 
 
+def test_the_first_election_is_repeated_if_its_messages_are_lost() -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
+    bench.node.peers.campaign()
+    for peer in "node-2", "node-3":
+        meet(bench, peer, PROTOCOL_VERSION)
+    assert len(bench.wire.messages()) == 2
+    receive_status(bench, "node-2", protocol=PROTOCOL_VERSION)
+    bench.node.run_iteration()
+    assert len(bench.wire.messages()) == 2
+
+
 @pytest.mark.parametrize("version", [3, PROTOCOL_VERSION], ids=["pinned and down", "never connected"])
 def test_a_majority_starts_a_new_cluster_after_a_wait(version: int) -> None:
     bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
