@@ -156,7 +156,7 @@ class PeerRequests:
         if reply is not None and not reply.done():
             reply.set_result(PeerReply(status, body))
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run `work` in the background, and log its exception if it raises one."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)

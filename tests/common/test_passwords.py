@@ -16,7 +16,7 @@ from tests.api.etcd.client import error_of, etcd_client, log_in
 from tests.cli.in_process import run
 from tests.framework.apis import Binary, Http, Redis, every_api
 from tests.framework.clients import Login, cli_environment
-from tests.framework.security import add_user, change
+from tests.framework.security import add_user, change, running_secure_cluster
 
 pytestmark = pytest.mark.integration
 
@@ -135,3 +135,17 @@ def test_a_user_that_redis_removes_is_disconnected_from_every_node(secure):
             stack.enter_context(Redis(node, Login("leaving", "secret"))).put("a/k", b"v")
         assert admin.send("ACL DELUSER leaving") == 1
         eventually(lambda: b"user=leaving" not in admin.send("CLIENT LIST"), what="the connections to close")
+
+
+@pytest.mark.e2e
+def test_a_stalled_node_disconnects_a_removed_user_when_it_resumes(tmp_path):
+    with running_secure_cluster(tmp_path) as cluster, Redis(cluster.leader()) as admin:
+        stalled = cluster.followers()[0]
+        admin.send("ACL SETUSER leaving on >secret ~a/* +@all")
+        with Redis(stalled, Login("leaving", "secret")) as leaving, Redis(stalled) as local:
+            leaving.put("a/k", b"v")
+            with stalled.paused():
+                for _ in range(2):      # each waits a second for the node, until its ping is overdue
+                    admin.send("CLIENT LIST")
+                assert admin.send("ACL DELUSER leaving") == 1
+            eventually(lambda: b"user=leaving" not in local.send("CLIENT LIST"), what="the connection to close")

@@ -23,7 +23,6 @@ from fastkv.api.redis.commands.tracking import redirect_of
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, VerbatimString, printable
-from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.net.peer_address import format_address
 from fastkv.service.slices import in_chunks
@@ -115,7 +114,6 @@ async def answer_peer(clients: ClientRegistry, peer: str, request: ClientCommand
             case [b"kill", *arguments]:
                 body = b"%d" % _kill_local(sessions, arguments, None)
             case [b"kill-removed", *names]:
-                await call_service(clients.service.kv.confirm)
                 body = b"%d" % _kill_removed(sessions, names, None)
             case [b"unblock", *arguments] if arguments:
                 body = b"%d" % await _unblock_local(sessions, arguments)
@@ -291,15 +289,19 @@ def _kill_local(sessions: list[Session], arguments: Sequence[bytes], session: Se
 
 
 async def kill_removed(session: Session, names: Sequence[bytes]) -> None:
-    """Close the connections of removed users on the nodes that respond. Any others have no permissions."""
+    """Close the connections of removed users on all linked nodes. Any others have no permissions."""
     _kill_removed(list(session.clients.sessions.values()), names, session)
-    await session.service.peers.ask_all(ClientCommand(b"", [b"kill-removed", *names]))
+    peers, request = session.service.peers, ClientCommand(b"", [b"kill-removed", *names])
+    for stalled in set(peers.linked).difference(peers.reachable):
+        peers.spawn(peers.ask(stalled, request))
+    await peers.ask_all(request)
 
 
 def _kill_removed(sessions: list[Session], names: Sequence[bytes], session: Session | None) -> int:
-    removed = set(names)
-    revoked = [each for each in sessions if each.caller.revoked and each.caller.name.encode() in removed]
-    return _kill_local(revoked, [b"skipme", b"no"], session)
+    removed = set(names) - {b""}        # that is the name of callers without a user
+    # This node may not have applied the removal yet, so their permissions are no criterion.
+    theirs = [each for each in sessions if each.caller.name.encode() in removed]
+    return _kill_local(theirs, [b"skipme", b"no"], session)
 
 
 def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Session], bool]], bool]:
