@@ -888,7 +888,11 @@ paths:
                 http: {$ref: "#/components/schemas/OptionalHostPort"}
                 vote: {type: boolean, default: true, description: Promote the member once it has caught up}
                 replaces: {type: string, description: A voter to remove when the new member is promoted}
-                site: {type: string, default: default, description: Only the active site's members vote}
+                site:
+                  type: string
+                  pattern: "^([A-Za-z0-9][A-Za-z0-9._-]{0,63})?$"
+                  default: default
+                  description: Only the active site's members vote
       responses:
         "200": {$ref: "#/components/responses/Members"}
         "400": {$ref: "#/components/responses/BadRequest"}

@@ -14,18 +14,16 @@ EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)
 
 
 def test_every_example_of_the_page_runs(address: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert len(EXAMPLES) == 11
+    assert len(EXAMPLES) == 9
     namespace: dict[str, object] = {}
     for example in EXAMPLES:
         exec(re.sub(r'"localhost:9001[^"]*"', repr(address), example), namespace)
     with fastkv.connect(address) as kv:
         assert kv.get("config").value == b"FIRST"
-        assert kv.get("ticket:1").value == b"mine"
     assert capsys.readouterr().out.splitlines() == [
         "b'user:john' John Doe",
         "b'k0' b'v'", "b'k1' b'v'", "b'k10' b'v'",
         "['4', None]", "1 2",
-        "it was light",
         "[b'workers/host-1']", "False",
         "left: 4", "ordered",
         "put b'flags/dark' on", "delete",

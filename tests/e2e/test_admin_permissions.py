@@ -72,6 +72,7 @@ REDIS_OPEN = {
 HTTP_KEYS = {b"/kv", b"/tree", b"/lease", b"/watch", b"/txn"}
 HTTP_OPEN = {"root", "cluster_status", "cluster_leader", "cluster_nodes", "members", "health", "livez", "readyz"}
 """Clients use these to find the nodes."""
+HTTP_OPEN |= {"console_session", "console_commands", "console_command"}     # Redis checks the command's permission
 HTTP_BODIES = {
     "transfer": b"{}",
     "member_add": b'{"id": "node-9", "raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',

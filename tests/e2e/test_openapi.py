@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.e2e]
 DOCUMENT = Path(__file__).parents[2] / "docs" / "openapi.yaml"
 EXAMPLES = 12
 """Drawn for each operation, beside those that go through the bounds of every parameter one by one."""
-ELSEWHERE = ["watch", "txn", "quota_set", "element_edit", "configure", "hotkeys"]
+ELSEWHERE = ["watch", "txn", "quota_set", "element_edit", "configure", "hotkeys", "console_command"]
 """These have their own tests: they take long, have rules that a schema cannot express, or would stop other requests."""
 PATIENCE_S = 120.0
 PATIENT = """
@@ -87,6 +87,8 @@ def test_a_node_does_what_the_document_says(case: Any, base_url: str, session: r
         excluded.append(positive_data_acceptance)
     if response.status_code == 405 and case.operation.label == "POST /kv/{key}":
         excluded.append(positive_data_acceptance)     # one of two parameters is needed, which a schema cannot say
+    if re.search("'prefix' or 'match' is required|'match' excludes", response.text):
+        excluded.append(positive_data_acceptance)     # nor can it relate other parameters
     if "must be an integer" in response.text and re.search(r": \d+\.0\b", repr(case.body)):
         excluded.append(positive_data_acceptance)     # JSON Schema cannot exclude 1.0 from the integers
     if looser or is_taken_all_the_same(query):

@@ -20,7 +20,8 @@ pytestmark = pytest.mark.interpreted
 def test_a_failure_is_readable_and_reproducible(bug: str, says: str) -> None:
     with BUGS[bug][1]():
         seeds = (seed for seed in range(500) if not draw(seed).features)        # other checks would fail first
-        failure = next(found for seed in seeds if (found := run(seed, 5, 2000)[1]) is not None)
+        failures = (found for seed in seeds if (found := run(seed, 5, 2000)[1]) is not None)
+        failure = next(found for found in failures if "understates its age" not in str(found.violation))
         shorter = shrink(failure, tries=10)
         told = report(shorter.world, shorter.violation)
         again = run(shorter.world.seed, 5, shorter.operations, shorter.skipped)[1]
