@@ -38,7 +38,7 @@ START_SYNC = request((b"replconf", b"capa", b"eof", b"rdb-only", b"1")) + reques
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    extra = "limits: {request_memory_bytes: 67108864}"
+    extra = "limits: {request_memory_bytes: 67108864}\nbackup: {max_concurrent: 4}"
     with running_cluster(tmp_path_factory.mktemp("rdb"), extra=extra) as started:
         yield started
 
@@ -249,7 +249,7 @@ def test_abandoned_transfers_count_as_backups_until_they_close(call: Any, follow
             client = stack.enter_context(socket.create_connection(("127.0.0.1", follower.raft_port), 60))
             client.sendall(START_SYNC)
             assert any(line.startswith(b"$EOF:") for line in stack.enter_context(client.makefile("rb")))
-        assert "too many backups in progress" in redis_cli_rdb(follower, tmp_path / "dump.rdb").stderr
+        assert "too many backups on this node" in redis_cli_rdb(follower, tmp_path / "dump.rdb").stderr
     eventually(lambda: follower.log_text().count(ABORTED) == aborted + 4, within_s=60, what="four aborts")
     assert redis_cli_rdb(follower, tmp_path / "dump.rdb").returncode == 0
 
