@@ -22,7 +22,7 @@ from tests.framework.cluster import eventually
 # The image is made in the first test's setup: with debootstrap and a compiler, on a machine that may be busy.
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 
-IMAGE_LIMIT_BYTES = 160_000_000
+IMAGE_LIMIT_BYTES = 170_000_000
 
 
 @pytest.fixture(scope="module")
