@@ -214,9 +214,9 @@ class Page:
         found: list[str] = self.js(f"{every}.map(e => e.innerText)")
         return found
 
-    def until(self, expression: str, what: str = "") -> None:
+    def until(self, expression: str, what: str = "", within_s: float = WITHIN_S) -> None:
         """Poll until an expression is true."""
-        eventually(lambda: self.js(f"!!({expression})"), within_s=WITHIN_S, what=what or expression)
+        eventually(lambda: self.js(f"!!({expression})"), within_s=within_s, what=what or expression)
 
     def until_text(self, selector: str, part: str) -> str:
         """Wait until an element's text contains `part`, and return the text."""

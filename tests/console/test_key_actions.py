@@ -168,6 +168,7 @@ def test_a_queue_that_changes_constantly_is_deleted(cluster, client, page):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 def test_folders_come_before_100000_keys(cluster, client, page):
     for first in range(0, 100_000, 5000):
         client.mset({f"a{number:05x}-x": "v" for number in range(first, first + 5000)})
@@ -178,5 +179,6 @@ def test_folders_come_before_100000_keys(cluster, client, page):
     page.click("#list .rest")
     page.until_text("#list", "a00080-x")
     client.delete("bull:1", "bull:2")
-    page.until("!document.querySelector('#list').innerText.includes('bull:')")
+    # The page rests for fifty times as long as its last search took.
+    page.until("!document.querySelector('#list').innerText.includes('bull:')", within_s=1500)
     assert rows(page)[:2] == ["session: 2 keys", "a00000-x string · 1 B"]

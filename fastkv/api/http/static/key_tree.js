@@ -294,6 +294,12 @@ export class KeyTree {
     if (this.isStale || this.missing.length || this.hasFailed) this.#refreshes = new Pace(REFRESH_SHARE);     // it was waiting
   }
 
+  /** Refresh after the user's own write, which should show without a pause. */
+  async showWrite() {
+    await this.refresh();
+    this.#counts = new Pace(COUNT_SHARE);
+  }
+
   /** Find the later folders, and count the large ones, if they are new or may have changed. */
   async count() {
     if (this.#isCounting) return;

@@ -72,7 +72,7 @@ export class KeysView {
       this.#pane.create(this.#tree.root.bytes);
     });
     $('delete-all').addEventListener('click', () => {
-      new BulkDelete(this.#query, required(this.#params.q), () => this.#tree.refresh());
+      new BulkDelete(this.#query, required(this.#params.q), () => this.#tree.showWrite());
     });
   }
 
@@ -197,7 +197,7 @@ export class KeysView {
    */
   async #onWritten(key) {
     if (key && !$('view-keys').hidden) navigate({ key: showKey(key) });
-    await this.#tree.refresh();
+    await this.#tree.showWrite();
   }
 
   #showDatabases() {
