@@ -182,6 +182,11 @@ class Page:
                 return False
 
         eventually(arrived, within_s=WITHIN_S, what=f"{url} to be loaded")
+        # Chromium aborts its requests when any address of the machine changes, as in the Docker tests.
+        if any(event["errorText"] == "net::ERR_NETWORK_CHANGED" for event in self.events("Network.loadingFailed")):
+            self.call("Page.navigate", url="about:blank")
+            self._browser.events = [event for event in self._browser.events if event.get("sessionId") != self._session]
+            self.go(url, final=final)
 
     def events(self, method: str) -> list[dict[str, Any]]:
         """Return the parameters of the events of this kind received so far."""

@@ -258,6 +258,9 @@ def test_the_first_copy_to_postgres_survives_stalls(tmp_path: Path, server: Serv
         kv.put_many((f"bulk/{number}", "x" * 100) for number in range(100_000))
         moved = cluster.followers()[0]
         cluster.wait_until_equal()
+        checkpoints = partial(moved.metric, "checkpoint_duration_seconds_count")
+        after_the_next = checkpoints() + 2      # the keys must be in the store, not only in the log
+        eventually(lambda: kv.put("bulk/0", "x") and checkpoints() >= after_the_next, every_s=0.1, what="a checkpoint")
         assert moved.stop() == 0
         try:
             with SteadyWrites(kv.put, limit_bytes=20 * MIB):
