@@ -59,6 +59,7 @@ def test_each_command_returns_the_space(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone      # writes time out if other tests slow the checkpoints down
 def test_a_deleted_gigabyte_comes_back_by_itself_without_a_failed_write(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster, ThreadPoolExecutor(1) as pool:
         leader, stop = cluster.leader(), threading.Event()

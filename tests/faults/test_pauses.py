@@ -94,7 +94,8 @@ def test_the_age_of_a_stale_read_includes_the_pause(tmp_path: Path) -> None:
     with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:
         assert write(cluster, "k", "v")
         for node in cluster:
-            with runner.connect(Address.parse(node.endpoint)) as connection:
+            others = [each for each in cluster if each is not node]     # a new heartbeat would prove it current
+            with runner.connect(Address.parse(node.endpoint)) as connection, paused(*others):
                 connection.settimeout(LIMIT_S)
                 with paused(node):
                     began = time.monotonic()
