@@ -20,11 +20,12 @@ from posix.time cimport clock_gettime, timespec
 import mmap
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport MAX_KEY_BYTES
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.internal_key cimport ESCAPE, Key, key_bytes, to_short
 from fastkv._core.state.store.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup
 from fastkv._core.state.store.trie cimport (
-    CHUNK_BYTES, ENTRY_KEY_BYTES, LINK_BYTES, MAX_NODE_DEPTH, NODE_BYTES, ROOT_BYTES, node_id_bytes,
+    CHUNK_BYTES, ENTRY_KEY_BYTES, LINK_BYTES, NODE_BYTES, ROOT_BYTES, node_id_bytes,
 )
 
 from fastkv._core.internal_key import db0_range, internal_key
@@ -290,7 +291,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef Walk walk = outer[0]
         cdef int found
         walk.node_depth += 1
-        if walk.node_depth > MAX_NODE_DEPTH:
+        if (walk.node_depth - 1) * CHUNK_BYTES > MAX_KEY_BYTES:     # more links than the longest key has
             return CORRUPT
         walk.trie_start, walk.trie_end = start, end
         walk.start, walk.start_len = low, join(low, node_id, start.at, min(start.nbytes, <Py_ssize_t>CHUNK_BYTES))

@@ -2,8 +2,6 @@
 
 from libc.stdint cimport uint8_t
 
-from fastkv._core.codes cimport MAX_KEY_BYTES
-
 
 cdef enum:
     CHUNK_BYTES = 480               # the bytes of an internal key that one entry holds
@@ -11,7 +9,6 @@ cdef enum:
     NODE_BYTES = 16                 # the ID of any other node
     LINK_BYTES = CHUNK_BYTES + 1    # a link's key after the ID: a full chunk and a zero byte
     ENTRY_KEY_BYTES = NODE_BYTES + LINK_BYTES
-    MAX_NODE_DEPTH = MAX_KEY_BYTES // CHUNK_BYTES + 1       # more than the links on the path to the longest key
 
 
 cdef inline Py_ssize_t node_id_bytes(const uint8_t* entry_key) noexcept nogil:
