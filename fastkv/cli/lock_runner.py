@@ -89,10 +89,11 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: 
     """
     grace_s, poll_s = min(ttl_s * GRACE_FRACTION, MAX_GRACE_S), min(ttl_s / POLLS_PER_TTL, MAX_POLL_INTERVAL_S)
     group = _ProcessGroup()
-    with _forward_signals(group.send_signal):
-        child = subprocess.Popen(command, env=environment(extra_env), process_group=0)
+    with _forward_signals(group.send_signal), _kill_if_orphaned() as register:
+        # The child registers itself, because this process may be killed as soon as the command runs.
+        child = subprocess.Popen(command, env=environment(extra_env), process_group=0, preexec_fn=register)
         group.attach(child.pid)
-        with _kill_if_orphaned(child.pid), _give_terminal_to(child.pid):
+        with _give_terminal_to(child.pid):
             terminating = False
             while True:
                 left_s = held.left
@@ -163,18 +164,20 @@ def _forward_signals(send_signal: Callable[[int], None]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _kill_if_orphaned(group_id: int) -> Iterator[None]:
-    """Kill the process group if this process dies. A guard process detects that by EOF on a pipe."""
-    script = "import os, sys; sys.stdin.read(); os.killpg(int(sys.argv[1]), 9)"
+def _kill_if_orphaned() -> Iterator[Callable[[], object]]:
+    """Yield a function for a group's leader. A guard kills that group if this process dies, and so closes a pipe."""
+    script = "import os, sys; os.killpg(int(sys.stdin.read()), 9)"
     guard = subprocess.Popen(
-        [sys.executable, "-I", "-S", "-c", script, str(group_id)],
+        [sys.executable, "-I", "-S", "-c", script],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
+    assert guard.stdin is not None
+    pipe = guard.stdin.fileno()
     try:
-        yield
+        yield lambda: os.write(pipe, b"%d" % os.getpid())
     finally:
         guard.kill()
         guard.communicate()

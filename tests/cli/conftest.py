@@ -70,6 +70,7 @@ class Running:
         """Wait for the process to exit, and return its status."""
         status = self.process.wait(LIMIT_S)
         self._reader.join(LIMIT_S)
+        assert not self._reader.is_alive(), "a child has outlived the process"
         return status
 
 
