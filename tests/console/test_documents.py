@@ -12,6 +12,7 @@ from tests.framework.cluster import Cluster
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
+@pytest.mark.sample
 def test_an_edited_document_stays_one_and_keeps_its_ttl(cluster: Cluster, page: Page) -> None:
     def save(text: str) -> None:
         page.fill("#edited", text)

@@ -56,6 +56,7 @@ def test_keys_are_deleted_from_a_full_disk(page, tmp_path):
         assert db.dbsize() == 0
 
 
+@pytest.mark.sample
 def test_it_opens_and_kills_clients_when_all_connections_are_taken(page, tmp_path):
     settings = {**WRITES, "limits": {"connections": 8}}
     with running_cluster(tmp_path, 1, settings=settings) as (node,), ExitStack() as leaked:

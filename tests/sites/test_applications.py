@@ -17,6 +17,7 @@ PATIENT = {"limits": {"request_timeout_ms": 30_000}}
 
 
 @needs_kubernetes
+@pytest.mark.sample
 def test_kubernetes_lists_again_and_forgets_the_lost_objects(tmp_path):
     (tmp_path / "control").mkdir()
     with two_sites(tmp_path, etcd=True, settings=PATIENT) as sites, Kubernetes(tmp_path / "control") as kubernetes:

@@ -10,7 +10,9 @@ from libc.string cimport memcpy
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_left, read_span, read_u8
 from fastkv._core.grpc.call cimport Endpoint
-from fastkv._core.record cimport is_collection, record_create_revision, record_lease, record_mod_revision, record_type, record_version
+from fastkv._core.record cimport (
+    is_collection, record_create_revision, record_lease, record_mod_revision, record_type, record_version,
+)
 
 
 cdef enum:

@@ -24,7 +24,7 @@ def bob(secured) -> Client:
 
 
 SAME = """
-acl cat|acl|acl odd|acl users|acl whoami|acl getuser nobody|acl getuser|acl cat odd|acl cat a b|acl genpass 0
+acl|acl odd|acl users|acl whoami|acl getuser nobody|acl getuser|acl cat odd|acl cat a b|acl genpass 0
 acl genpass 4097|acl genpass x|acl genpass 1 2|acl log|acl log 5|acl log -1|acl log x|acl log reset|acl log 1 2
 acl dryrun default get k|acl dryrun nobody get k|acl dryrun default odd|acl dryrun default get|acl dryrun default
 acl dryrun default flushall
@@ -35,7 +35,9 @@ acl dryrun default flushall
 def test_replies_and_categories_match_redis(conn: Client, tmp_path: Path) -> None:
     with closing(RealRedis(tmp_path)) as redis:
         assert [conn.raw(each) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
-        ours = {name: set(conn("acl", "cat", name)) for name in conn("acl cat")}
+        *categories, of_module = conn("acl cat")
+        assert (categories, of_module) == (redis(b"acl", b"cat").split()[2::2], b"json")
+        ours = {name: set(conn("acl", "cat", name)) for name in categories}
         real = {name: set(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
     common = set().union(*ours.values()) & set().union(*real.values())
     differing = {name: found for name in ours if (found := (ours[name] ^ real[name]) & common)}

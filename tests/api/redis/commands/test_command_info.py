@@ -76,7 +76,8 @@ def test_every_field_of_every_command_matches_redis(conn, tmp_path, protocol):
         real = describe(parse(redis(b"command")).value)
     conn("hello", protocol)
     ours = describe(parse(conn.raw("command")).value)
-    assert {name.partition("|")[0] for name in ours.keys() - real.keys()} == {*NEWER, "sentinel"}
+    added = {name.partition("|")[0] for name in ours.keys() - real.keys() if not name.startswith("json.")}
+    assert added == {*NEWER, "sentinel"}
     assert {name for name in real.keys() - ours.keys() if "|" in name} == {
         "memory|doctor", "memory|malloc-stats", "memory|purge", "memory|stats", "script|debug",
     }  # fmt: skip

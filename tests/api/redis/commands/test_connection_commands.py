@@ -29,7 +29,7 @@ client pause 0 write all|client pause 0|client pause 0 WRITE|client unpause|clie
 waitaof 1 0 0|waitaof 0 0 0|waitaof 2 0 0|waitaof x 0 0|waitaof 0 -1 0|waitaof 0 x 0|waitaof 0 0 -1|waitaof 0 0
 client no-touch on|client no-touch OFF|client no-touch x|client kill maxage 0|client kill maxage x|client kill maxage
 client kill maxage 9999|client kill user nobody|client kill user default|client setinfo a b|client setinfo LIB-VER é
-module list|module|module foo|config set maxmemory 1 maxmemory 2|config set daemonize yes|config get cluster-enabled
+module|module foo|config set maxmemory 1 maxmemory 2|config set daemonize yes|config get cluster-enabled
 """.replace("\n", "|").strip("|").split("|")
 MOVABLE_KEYS = """
 eval s 2 a b c|eval s 0|evalsha s 3 a|lmpop 2 a b left|lmpop 9 a left|blmpop 0 1 a left|zunionstore d 2 a b weights 1 2

@@ -48,6 +48,7 @@ def test_a_subscriber_receives_what_redis_sends(served, conn, tmp_path):
                 assert ours == theirs, command
             seen += ours
     unseen = {name for name in EVENT_NAMES.values() if b"__:%b\r\n" % name not in seen}
+    unseen -= {name for name in unseen if name.startswith(b"json.")}        # this Redis lacks the module
     assert unseen == {b"evicted", b"expired", b"restore", b"hexpire", b"hexpired", b"hpersist"}
 
 
