@@ -26,7 +26,7 @@ def test_the_reports(cluster, page, call, tmp_path):
         page.until_text("#value", expected)
         assert page.text("#value h3") == key
         page.js("history.back()")
-        page.until("document.querySelector('#report a').checkVisibility()")
+        page.until("document.querySelector('#report a')?.checkVisibility()")
 
     call("RPUSH", f"found:{MARKUP}:wait", *["job" * 1000] * 3000)
     call("MSET", *(word for number in range(700) for word in (f"found:user:{number}:name", "v")))
