@@ -309,7 +309,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvSiteLagging": [
         Fires(
             "4m", {on("fastkv_site_lag_seconds", "n1", site="b"): "0+60x9"},
-            {'{site="b"}': "Site b of fastkv lags by more than 30 seconds"},
+            {"{site=b}": "Site b of fastkv lags by more than 30 seconds"},
         ),
         Quiet("4m", {on("fastkv_site_lag_seconds", f"n{n}", site="b"): f"0+{60 * n}x9" for n in range(2)}),
     ],

@@ -152,7 +152,7 @@ class Replay:
         attempt = outcome.origin, outcome.batch_id
         requests = self._world.batches.attempts.get(attempt)
         if not outcome.replies:
-            if requests is not None:        # otherwise it was refused in the iteration that sent it
+            if requests:        # otherwise it was refused in the iteration that sent it, or is another model's
                 self._waiting[attempt] = requests[0]
                 self._blocked_at[attempt] = self._world.oracle.applied_at[index - 1]
                 self._logged.add(attempt)

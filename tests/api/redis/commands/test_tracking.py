@@ -80,12 +80,17 @@ def test_clients_that_leave_together_do_not_each_visit_all_prefixes(served):
 
 
 WRITES = sorted(command.name for command in ENGINE_COMMANDS.values() if command.writes)
-CACHED_KEYS = sorted({"missing", *(key for keys in KEYS.values() for key in keys)})
+CACHED_KEYS = sorted({"missing", "j", *(key for keys in KEYS.values() for key in keys)})
 SCRIPT = "redis.call('del','s')"
 LIBRARY = f"#!lua name=library\nredis.register_function('delete', function() {SCRIPT} end)"
 EXAMPLES = {
     "eval": [SCRIPT, 0], "evalsha": [hashlib.sha1(SCRIPT.encode()).hexdigest(), 0], "fcall": ["delete", 0],
     "hgetex": ["h", "ex", 500, "fields", 1, "a"], "hpersist": ["h", "fields", 1, "b"],
+    "json.arrappend": ["j", "$.a", 1], "json.arrinsert": ["j", "$.a", 0, 1], "json.arrpop": ["j", "$.a"],
+    "json.arrtrim": ["j", "$.a", 0, 0], "json.clear": ["j"], "json.del": ["j", "$.a"], "json.forget": ["j"],
+    "json.merge": ["j", "$.n", 3], "json.mset": ["j", "$.n", 3], "json.numincrby": ["j", "$.n", 1],
+    "json.nummultby": ["j", "$.n", 2], "json.set": ["j", "$.n", 3], "json.strappend": ["j", "$.s", '"x"'],
+    "json.toggle": ["j", "$.b"],
 }  # fmt: skip
 """Arguments that change a key, for the commands that random ones rarely satisfy."""
 WITHOUT_KEYS = {"function"}
@@ -104,6 +109,7 @@ def test_every_write_command_invalidates_what_it_changes(served, name):
     writer, table, rng = served.connect(), served.machine.table, random.Random(name)
     setup = [*CONTENT, ["function", "load", LIBRARY], ["script", "load", SCRIPT]]
     setup.append(["hexpire", "h", 1000, "fields", 1, "b"])
+    setup.append(["json.set", "j", "$", '{"a": [1, 2], "b": true, "n": 2, "s": ""}'])
     writer.replies(*(request(encoded(each)) for each in setup))
     client = tracking(served)
     cached = read_all(client)
