@@ -147,6 +147,7 @@ class Components:
         self.snapshots = SnapshotServer(
             store, host.transport.send, parameters, self.mark_corrupt, machine.checkpointer.flush
         )
+        self.snapshots.epoch = self._applied_epoch
         self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
         self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness, self.fetch)
         self.catch_up = CatchUpTracker(parameters, raft)
@@ -198,16 +199,18 @@ class Components:
         self.members.committed(Membership.decode(self.machine.membership))
         self._follow_version()
         if epoch_of(self.machine.applied_term) != self._applied_epoch:
-            self._applied_epoch = epoch_of(self.machine.applied_term)
+            self._applied_epoch = self.snapshots.epoch = epoch_of(self.machine.applied_term)
             self.watches.restart()
 
     def follow_epoch(self) -> None:
         """Stop serving while this node is superseded, and drop what it has received from an earlier epoch."""
         epoch, is_superseded = epoch_of(self.raft.term), self.raft.is_superseded
         if epoch != self._epoch:
-            self._epoch = self.snapshots.epoch = self.fetch.epoch = epoch
+            self._epoch = self.fetch.epoch = epoch
             self.fetch.cancel()
             self.hash_checker.clear()
+            for peer in self.raft.peers:        # the old leader's reply would acknowledge a write that may be lost
+                self.writes.peer_lost(peer)
         if is_superseded != self._was_superseded:
             self._was_superseded = is_superseded
             self.admission.update(self.ticks.now)

@@ -51,7 +51,8 @@ def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, reques
         refuse = parts.ingress.refuse_writes
         parts.writes.handle_forward(node_id, request_id, decode_forward(body), now, refuse, stamp=code)
     elif opcode == Opcode.FORWARD_REPLY:
-        parts.writes.handle_forward_reply(node_id, request_id, code, body)
+        if not parts.raft.is_superseded:        # otherwise the write may be lost, and `follow_epoch` says so
+            parts.writes.handle_forward_reply(node_id, request_id, code, body)
     elif opcode == Opcode.EXECUTE:
         parts.command_leader.receive(node_id, decode_execute(request_id, code, body), now)
     elif opcode == Opcode.EXECUTE_REPLY:

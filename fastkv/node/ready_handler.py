@@ -48,6 +48,7 @@ class ReadyHandler:
         raft, remote = self._parts.raft, self._parts.sites.remote_peers
         sources = [*(peer for peer in raft.peers if peer != raft.leader), raft.leader]
         sources.sort(key=remote.__contains__)
+        self._parts.fetch.elected = raft.leader if raft.vote == raft.leader else ""
         self._parts.fetch.start(min_index, sources[-1], sources[:-1])
 
     def _persist(self, ready: Ready) -> None:

@@ -74,7 +74,7 @@ class SnapshotServer:
         self._unused_ticks = 0
         self.sent_bytes = 0
         self.epoch = 0
-        """A snapshot of an earlier epoch is not offered."""
+        """That of the applied state. A snapshot of an earlier epoch is not offered."""
 
     def handle_request(self, node_id: str, body: bytes) -> None:
         """Handle a request for a chunk. Raise ValueError if the body is malformed."""
@@ -193,6 +193,8 @@ class SnapshotFetcher:
         self.received_bytes = 0
         self.epoch = 0
         """A snapshot of an earlier epoch is refused, because it may have writes that were lost."""
+        self.elected = ""
+        """The leader, if this node has voted for it. Its state is kept, and it may need this node to commit more."""
         self.attempts = SnapshotAttempts()
         self.problem = ""
         """A human-readable description of the last error; empty if there is none."""
@@ -376,7 +378,8 @@ class SnapshotFetcher:
             return info == self._info
         if info.applied_index < self._newer_index:      # a late chunk of the snapshot that did not fit
             return False
-        if info.applied_index < self._min_index or epoch_of(info.applied_term) < self.epoch:
+        may_be_lost = epoch_of(info.applied_term) < self.epoch and node_id != self.elected
+        if info.applied_index < self._min_index or may_be_lost:
             self._partial = None
             self._next_source()
             return False
