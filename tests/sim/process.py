@@ -316,7 +316,9 @@ class Process:
             self._sleep.check()
         self._note_wall_clock_init()
         is_later = self._missed_term <= raft.term and epoch_of(raft.term) == epoch_of(self._missed_term)
-        has_missed = raft.applied_index < self._missed_index and is_later
+        # A relay can pass on a message that is older than this process.
+        is_direct = raft.leader not in self.node.parts.sites.remote_peers
+        has_missed = raft.applied_index < self._missed_index and is_later and is_direct
         if has_missed and self.node.parts.readiness.check().is_caught_up:
             raise Violation(f"{self.node_id} is ready without entry {self._missed_index}, which precedes its start")
         if self.node.alarm:
