@@ -66,6 +66,8 @@ class Process:
         self._applied = -1
         self._sleep = SleepChecker(self)
         self._knows_time = False
+        self.flushed_term = self.node.raft.term
+        """The term at the end of the last iteration."""
         self._missed_term, self._missed_index = max(self.world.oracle.leaders, default=0), self.world.oracle.committed
         self.sink = CallbackSink(self.node.outbox, _raise)
 
@@ -251,6 +253,7 @@ class Process:
         self._iteration_pending = False
         try:
             self.node.run_iteration()
+            self.flushed_term = self.raft.term
         finally:        # the disk may fail after a batch was sent
             self.world.batches.observe(self)
         self.ticker.reschedule()

@@ -112,7 +112,10 @@ class Endpoint:
 
     def submit(self, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> bool:
         def respond(*response: Any) -> None:
-            self._epochs[self.node_id, self._machine.world.events.now] = epoch_of(self._machine.term)
+            process, term = self._machine.process, self._machine.term
+            if process is not None and process.raft.is_superseded:
+                term = process.flushed_term     # the response may have been queued before the news arrived
+            self._epochs[self.node_id, self._machine.world.events.now] = epoch_of(term)
             deliver(*response)
 
         return self._machine.submit(opcode, body, respond, db)
