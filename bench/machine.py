@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import tempfile
 import time
 from pathlib import Path
 from typing import Any
@@ -34,10 +35,9 @@ def _cpu_model() -> str:
 
 def _fdatasync_us(directory: Path) -> dict[str, float]:
     """Return p50 and p99 of a 4 KiB overwrite followed by fdatasync, in µs."""
-    path = directory / "fdatasync.probe"
     took = []
-    fd = os.open(path, os.O_RDWR | os.O_CREAT)
-    try:
+    with tempfile.TemporaryFile(dir=directory) as file:
+        fd = file.fileno()
         os.pwrite(fd, BLOCK * SYNCS, 0)
         os.fsync(fd)
         for i in range(SYNCS):
@@ -45,8 +45,5 @@ def _fdatasync_us(directory: Path) -> dict[str, float]:
             os.pwrite(fd, BLOCK, i * len(BLOCK))
             os.fdatasync(fd)
             took.append((time.perf_counter_ns() - began) / 1000)
-    finally:
-        os.close(fd)
-        path.unlink()
     took.sort()
     return {"p50": took[SYNCS // 2], "p99": took[SYNCS * 99 // 100]}
