@@ -15,6 +15,7 @@ Environment variables:
 Sources are translated to C only when modules are built, so a source distribution contains no generated code.
 """
 
+import contextlib
 import functools
 import gc
 import itertools
@@ -27,7 +28,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -57,6 +58,13 @@ INNER_LOOPS = {
     "point_read", "redis_connection", "reply", "requests", "resp", "state_hash", "tree", "tree_node", "workspace",
 }  # fmt: skip
 """The Cython modules that are compiled with -O2. All other code gets -O1, which compiles in about 60 % of the time."""
+SKIPPED_PASSES = [
+    "dse", "ipa-modref", "move-loop-invariants", "tree-bit-ccp", "tree-dse", "tree-loop-optimize", "tree-pta",
+    "tree-sink", "tree-slsr",
+]  # fmt: skip
+"""These take a tenth of the time of GCC's -O1, and find little to improve between calls into CPython."""
+MYPYC_ONLY_PASSES = ["if-conversion", "if-conversion2", "thread-jumps"]
+"""Cython's code gains nothing from these, but without them mypyc's costs a request 3 % more instructions."""
 SANITIZER = ["-fsanitize=undefined"]
 if "clang" in os.environ.get("CC", ""):     # Cython's own code adds 0 to null pointers, and casts function pointers
     SANITIZER.append("-fno-sanitize=pointer-overflow,function")
@@ -72,6 +80,7 @@ DIRECTIVES: dict[str, object] = {
     "embedsignature.format": "clinic",
     "binding": False,
     "auto_pickle": False,
+    "emit_code_comments": DEBUG,
     "freethreading_compatible": False,
     "boundscheck": DEBUG,
     "wraparound": False,
@@ -134,11 +143,22 @@ def module_name(path: str | Path) -> str:
     return ".".join(Path(path).with_suffix("").parts)
 
 
+@functools.cache
+def flags_to_skip(*passes: str) -> list[str]:
+    """Return the flags that turn these passes off, or none if the compiler does not know them."""
+    flags = [f"-fno-{name}" for name in passes]
+    command = f"{find_compiler()} {shlex.join(flags)} -fsyntax-only -x c {os.devnull}"
+    return [] if subprocess.run(command, shell=True, capture_output=True).returncode else flags
+
+
 def optimisation(module: str) -> list[str]:
-    """Return the optimisation flag for a module of the release build."""
+    """Return the optimisation flags for a module of the release build."""
     if LEVEL_IN_CFLAGS:
         return []
-    return ["-O2" if module.rpartition(".")[2] in INNER_LOOPS else "-O1"]
+    if module.rpartition(".")[2] in INNER_LOOPS:
+        return ["-O2"]
+    skipped = SKIPPED_PASSES if module.endswith("__mypyc") else SKIPPED_PASSES + MYPYC_ONLY_PASSES
+    return ["-O1", *flags_to_skip(*skipped)]
 
 
 def cython_extensions() -> list[Extension]:
@@ -256,16 +276,25 @@ class SharingTranslator:
             self._cpus.release()
 
 
-def translate_with_cython(modules: list[Extension]) -> None:
-    """Translate the changed Cython sources to C, and point `modules` to the C files."""
+@contextlib.contextmanager
+def translating_with_cython(modules: list[Extension]) -> Iterator[None]:
+    """Translate the changed Cython sources to C, and point `modules` to the C files at the end of the block.
+
+    A first build translates while the block runs.
+    """
     from Cython.Build import cythonize
 
     directory = Path(f"build/cython-{MODE}")
     if not is_newer_than(directory, [Path("setup.py")]) and directory.exists():
         shutil.rmtree(directory)        # Cython does not notice changed directives
     needs = find_declarations([path for module in modules for path in module.sources])
-    if not directory.exists():
-        SharingTranslator(needs, directory).run()
+    if directory.exists():
+        yield
+    else:
+        process = multiprocessing.get_context("fork").Process(target=SharingTranslator(needs, directory).run)
+        process.start()
+        yield
+        process.join()
     translated = cythonize(
         modules,
         compiler_directives=DIRECTIVES,
@@ -333,9 +362,10 @@ class BuildExtensions(build_ext):
         library = Path(self.get_ext_fullpath(python[0].name)) if python else None
         if library and self._is_current():
             self.extensions, library = core, None
-        elif python:
-            translate_with_mypyc(python)
-        translate_with_cython(core)
+        with translating_with_cython(core):
+            if library:
+                translate_with_mypyc(python)
+        gc.freeze()     # collecting the translators' trees would delay the exit by seconds
         self._finished = itertools.count(1)
         try:
             super().run()

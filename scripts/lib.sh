@@ -171,8 +171,8 @@ build_extensions() {
     return 1
 }
 
-# install_fastkv [dev|chaos|docs|postgres [core]]: create .venv, and bring its packages and the compiled modules up to
-# date. With `core`, only the first build runs mypyc.
+# install_fastkv [dev|test|chaos|docs|postgres [core]]: create .venv, and bring its packages and the compiled modules up
+# to date. With `core`, only the first build runs mypyc.
 install_fastkv() {
     local extra=${1:-} only=${2:-} packages sources installed='' built='' extras='' installer='' status=0
     # Without bytecode, every process would first compile the sources of everything that it imports.
@@ -193,6 +193,8 @@ install_fastkv() {
     if [[ $installed != "$packages" ]]; then
         extras=''
         say "installing the build tools"
+        # pip leaves a core idle. Otherwise every node would compile the same bytecode during its first start.
+        "$VENV/bin/python" -m compileall -qq "$ROOT/fastkv" &
         _install_build_tools || die "installing the build tools failed; see pip's output above"
     fi
     # The extra dev includes all others.
