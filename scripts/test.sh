@@ -64,8 +64,10 @@ fi
 [[ ${#programs[@]} -eq 0 ]] || "$ROOT/scripts/provide.sh" "${programs[@]}"
 use_cached_programs
 
-if [[ ${#tiers[@]} -gt 0 ]]; then
+if selected integration; then
     install_fastkv dev
+elif selected short; then
+    install_fastkv test
 else # mypyc takes a minute, and the sources run at once
     install_fastkv dev core
     mypyc_is_current || export FASTKV_INTERPRETED=1
@@ -150,15 +152,18 @@ lint_cython() {
     cython-lint --no-pycodestyle fastkv && return "$status"
 }
 
+# One worker more than there are cores, because tests wait for sockets and timers.
+workers=$(($(nproc) + 1))
+
 short_tests() {
     local tiers=(short)
-    run_pytest -n "$(nproc)" --dist worksteal -m "$chosen"
+    run_pytest -n "$workers" --dist worksteal -m "$chosen"
 }
 
-# These share clusters, and spend much of their time waiting. loadgroup takes quadratic time in the number of tests.
+# These share clusters. loadgroup takes quadratic time in the number of tests.
 slow_tests() {
     local tiers=("${tiers[@]/short/integration}")
-    run_pytest -n "$(($(nproc) + 1))" --dist loadgroup -m "$chosen and not alone"
+    run_pytest -n "$workers" --dist loadgroup -m "$chosen and not alone"
 }
 
 quiet_tests() {

@@ -25,7 +25,8 @@ COMMANDS = list(dict.fromkeys((setting + command).strip() for setting, command i
 
 def test_every_package_is_this_checkout_or_one_of_its_dependencies():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    extras = [line for name, lines in project["optional-dependencies"].items() if name != "dev" for line in lines]
+    optional = project["optional-dependencies"]
+    extras = [line for name in optional.keys() - {"dev", "test"} for line in optional[name]]
     known = {Requirement(line).name for line in project["dependencies"] + extras} | {"celery"}     # for its example
     words = {word for command in COMMANDS for word in shlex.split(command.partition("pip install")[2])}
     named = {Requirement(word).name for word in words if not word.startswith(("-", ".", "git+", "dist/"))}

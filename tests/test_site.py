@@ -20,8 +20,9 @@ FETCHED = re.compile(
 NAMES = re.compile(r'xmlns(:\w+)?="[^"]*"|<!DOCTYPE[^>]*>|<metadata>.*?</metadata>', re.DOTALL)
 """Of formats: addresses that nobody asks."""
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.integration
+
 def test_the_site_builds_strictly_and_fetches_nothing_from_elsewhere(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", str(tmp_path / "site")],

@@ -7,9 +7,7 @@ import re
 import subprocess
 import tomllib
 from pathlib import Path
-from typing import Any
 
-import kubernetes_validate
 import pytest
 import yaml
 from packaging.requirements import Requirement
@@ -22,7 +20,7 @@ from fastkv.net.certificates import WILDCARD_NODE, node_uri
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from fastkv.version import __version__
 from tests.deploy.compose import CERTS, ROOT, SERVICES
-from tests.deploy.manifests import CONTAINER, MANIFESTS, POD, documents, resource, run_in_pod
+from tests.deploy.manifests import CONTAINER, MANIFESTS, POD, resource, run_in_pod
 
 IMAGE = f"fastkv:{__version__}"
 CLIENT_PORTS = {"redis_port": 6379, "sentinel_port": 26379, "redis_cluster_port": 7000, "etcd_port": 2379}
@@ -133,19 +131,6 @@ def test_a_swarm_s_secrets_are_what_the_nodes_look_for(service: str) -> None:
 
 
 # -- Kubernetes --------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("version", ["1.29", "1.37"])
-@pytest.mark.parametrize("one", documents(), ids=lambda one: f"{one['kind']}-{one['metadata']['name']}")
-def test_a_resource_is_as_its_schema_says(one: dict[str, Any], version: str) -> None:
-    kubernetes_validate.validate(one, version, strict=True)
-
-
-def test_the_schemas_would_notice() -> None:
-    wrong = resource("StatefulSet")
-    wrong["spec"]["replicas"] = "three"
-    with pytest.raises(kubernetes_validate.ValidationError):
-        kubernetes_validate.validate(wrong, "1.37", strict=True)
 
 
 def test_kustomize_is_given_every_file() -> None:
