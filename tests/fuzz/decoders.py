@@ -6,6 +6,7 @@ fuzzing under the sanitizers.
 
 from __future__ import annotations
 
+import ctypes
 import functools
 import io
 import json
@@ -165,7 +166,7 @@ def apply(data: bytes) -> None:
 # -- files -----------------------------------------------------------------------------------------------------------
 
 BACKUP = encode_trailer(Backup("demo", "node-1", 9, 2, 7, 1, "0" * 16, 0, "0" * 16, "lmdb-0.9", "2026-01-01T00:00:00Z"))
-SCRATCH = os.memfd_create("fuzz")
+SCRATCH = ctypes.CDLL(None).memfd_create(b"fuzz", 0)      # conda's Python has no os.memfd_create
 
 
 def as_file(data: bytes) -> Path:

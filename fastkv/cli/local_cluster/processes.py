@@ -7,6 +7,7 @@ is signalled through a pidfd, which refers to the same process between the check
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import select
 import signal
@@ -19,6 +20,16 @@ STARTTIME_FIELD = 19
 """The field's index in /proc/<pid>/stat, counted from the state field that follows the name; see proc(5)."""
 LOCK = "LOCK"
 """The file in a node's directory that contains the node's PID. The node keeps it open while it runs."""
+PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434
+"""System calls. A Python that was built with old kernel headers, such as conda's, has no functions for them."""
+
+
+def _system_call(number: int, *arguments: int) -> int:
+    """Make a system call and return its result. Raises OSError if it fails."""
+    result: int = ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, (number, *arguments)))
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
 
 
 def boot_id() -> str:
@@ -60,7 +71,7 @@ class ProcessHandle:
 
     def __init__(self, record: ProcessRecord) -> None:
         """Open the pidfd. Raises ProcessLookupError if the process has exited."""
-        self._fd = os.pidfd_open(record.pid)
+        self._fd = _system_call(PIDFD_OPEN, record.pid, 0)
         if not record.running:  # checked after opening the pidfd, so that PID reuse cannot race with it
             os.close(self._fd)
             raise ProcessLookupError(record.pid)
@@ -72,7 +83,7 @@ class ProcessHandle:
     def send(self, number: signal.Signals) -> None:
         """Signal the process, unless it has already exited."""
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._fd, number)
+            _system_call(PIDFD_SEND_SIGNAL, self._fd, number, 0, 0)
 
     def close(self) -> None:
         """Release the pidfd."""
