@@ -18,7 +18,9 @@ def read_document(text: str) -> TransactionBuilder:
         raise RequestError(f"line {error.lineno}, character {error.colno}: invalid JSON: {error.msg}") from None
     except DocumentError as error:
         raise RequestError(str(error)) from None
-    except (ValueError, RecursionError) as error:
+    except RecursionError:
+        raise RequestError("invalid transaction: its JSON is nested too deeply") from None
+    except ValueError as error:
         raise RequestError(f"invalid transaction: {error}") from None
 
 

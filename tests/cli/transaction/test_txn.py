@@ -151,7 +151,7 @@ def test_an_error_reports_its_line(line: str, said: str) -> None:
         ('{"then": [{"txn": {"else": [{"get": "a"}, {"put": "b"}]}}]}', "txn.else[1].put: value or value_base64"),
         ('{"then": [{"delete": {"prefix": ""}}]}', "prefix must not be empty"),
         ('{"then": [{"delete": "a"}, {"incr": "a"}]}', "then[1].incr: duplicate write of key b'a'"),
-        ('{"then": ' + "[" * 100_000, "recursion"),
+        ('{"then": ' + "[" * 100_000, "nested too deeply"),
     ],
 )
 def test_an_error_in_json_reports_its_location(document: str, said: str) -> None:
