@@ -110,6 +110,15 @@ def _first(text: Text, path: Path, kind: int, name: bytes) -> Node | None:
     return nodes[0] if nodes else None
 
 
+def _each_or_first(text: Text, path: Path, kind: int, name: bytes, read: Callable[[Text, Node], Reply]) -> Reply:
+    """Read each match, or the first one of a legacy path. Raises ReplyError if a legacy path has none."""
+    if not path.is_legacy:
+        return _each(text, path, kind, read)
+    if (node := _first(text, path, kind, name)) is None:
+        raise no_match(path)
+    return read(text, node)
+
+
 def string_length(text: Text, node: Node) -> int:
     """Return the number of bytes that a string has in UTF-8."""
     if text.data.find(b"\\", node[0], node[1]) < 0:
@@ -122,11 +131,7 @@ def strlen(call: Call, arguments: list[bytes]) -> Reply:
     path, text = path_at(call, arguments, 1), call.read(arguments[0])
     if text is None:
         return _missing(path, ReplyError(NO_KEY))
-    if not path.is_legacy:
-        return _each(text, path, STRING, string_length)
-    if (node := _first(text, path, STRING, b"string")) is None:
-        raise no_match(path)
-    return string_length(text, node)
+    return _each_or_first(text, path, STRING, b"string", string_length)
 
 
 def _missing(path: Path, error: ReplyError) -> Reply:
@@ -183,11 +188,7 @@ def arrindex(call: Call, arguments: list[bytes]) -> Reply:
 
     if (text := call.read(arguments[0])) is None:
         raise no_match(path, as_given=True)
-    if not path.is_legacy:
-        return _each(text, path, ARRAY, find)
-    if (node := _first(text, path, ARRAY, b"array")) is None:
-        raise no_match(path)
-    return find(text, node)
+    return _each_or_first(text, path, ARRAY, b"array", find)
 
 
 def _as_resp(text: Text, node: Node) -> Reply:
