@@ -63,7 +63,7 @@ SKIPPED_PASSES = [
     "tree-sink", "tree-slsr",
 ]  # fmt: skip
 """These take a tenth of the time of GCC's -O1, and find little to improve between calls into CPython."""
-MYPYC_ONLY_PASSES = ["if-conversion", "if-conversion2", "thread-jumps"]
+ALSO_SKIPPED_FOR_CYTHON = ["if-conversion", "if-conversion2", "thread-jumps"]
 """Cython's code gains nothing from these, but without them mypyc's costs a request 3 % more instructions."""
 SANITIZER = ["-fsanitize=undefined"]
 if "clang" in os.environ.get("CC", ""):     # Cython's own code adds 0 to null pointers, and casts function pointers
@@ -157,7 +157,7 @@ def optimisation(module: str) -> list[str]:
         return []
     if module.rpartition(".")[2] in INNER_LOOPS:
         return ["-O2"]
-    skipped = SKIPPED_PASSES if module.endswith("__mypyc") else SKIPPED_PASSES + MYPYC_ONLY_PASSES
+    skipped = SKIPPED_PASSES if module.endswith("__mypyc") else SKIPPED_PASSES + ALSO_SKIPPED_FOR_CYTHON
     return ["-O1", *flags_to_skip(*skipped)]
 
 
