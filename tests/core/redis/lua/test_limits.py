@@ -35,10 +35,11 @@ def test_long_work_within_lua_pauses(local, caplog, preparation, work):
         caplog.clear()
         local.on_pause = lambda: marks.append(caplog.messages.count("Lua script: mark"))
         local("EVAL", f"{preparation} {LOG} {work}", 0, scale)
+        assert caplog.messages.count("Lua script: mark") == 1 + work.count(LOG), "the script has ended early"
         return marks.count(1)
 
     # Pauses follow the clock, so a faster machine needs more work. Work that cannot pause fails at every scale.
-    assert any(count_pauses(scale) > 2 for scale in (1, 2, 4))
+    assert any(count_pauses(scale) > 2 for scale in (1, 2, 4, 8))
     assert local("EVAL", "return collectgarbage('count') < 8192", 0) == b":1\r\n"
 
 
