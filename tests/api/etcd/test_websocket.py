@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import socket
+import ssl
 from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
@@ -40,6 +41,9 @@ def url(cluster):
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory):
     with running_secure_cluster(tmp_path_factory.mktemp("secure"), 1, etcd=True) as (node,):
+        # `connect` reads and writes one SSL object on two threads, and may lose its request while the reader
+        # handles the session tickets that follow a TLS 1.3 handshake.
+        node.tls.maximum_version = ssl.TLSVersion.TLSv1_2
         yield node
 
 
