@@ -282,6 +282,13 @@ def test_events_guide_a_client_through_an_upgrade_from_0_4(tmp_path: Path) -> No
             assert {client.ask_master(each) for each in client.sentinels} == {client.master}
 
 
+def is_connected_to_all(sentinel: Address) -> bool:
+    """Return whether a Redis Sentinel reaches both replicas and both peers. It counts them before it does."""
+    peers, replicas = (call(sentinel, "SENTINEL", kind, "main") for kind in ("SENTINELS", "SLAVES"))
+    following = [each for each in replicas if fields_of(each)["master-link-status"] == "ok"]
+    return all(len(addresses_of(each, "s_down", "disconnected")) == 2 for each in (peers, following))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP])
 def test_the_models_follow_redis_sentinel_too(fault: signal.Signals) -> None:
@@ -291,7 +298,7 @@ def test_the_models_follow_redis_sentinel_too(fault: signal.Signals) -> None:
             stack.enter_context(running_replica(primary))
         sentinels = [(HOST, stack.enter_context(running_sentinel(primary)).port) for _ in range(3)]
         for each in sentinels:
-            wait_for(lambda each=each: "slaves=2,sentinels=3" in call(each, "INFO"), "the sentinels to meet")
+            wait_for(lambda each=each: is_connected_to_all(each), "the sentinels to meet")
             call(each, "SENTINEL", "SET", "main", "down-after-milliseconds", "2000", "failover-timeout", "5000")
         with writing("main", sentinels) as clients:
             os.kill(pid := int(primary.info("process_id")), fault)
