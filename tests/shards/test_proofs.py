@@ -146,7 +146,8 @@ def test_finish_finds_a_source_whose_members_were_replaced(deployment, standby_r
     source.wait_until_ready()
     if standby_runs:
         eventually(lambda: len(standby.leader().overview()["shards"][0]["nodes"]) == 2)
-    deployment.run("member", "remove", "node-1", "--endpoints", new.endpoint)
+    removal = "member", "remove", "node-1", "--endpoints", new.endpoint
+    eventually(lambda: deployment.attempt(*removal).exit_code == 0, what="the removal, once node-2 is promoted")
     old.kill()
     if not standby_runs:
         standby.start()
