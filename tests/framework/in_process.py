@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import Future
@@ -22,8 +23,10 @@ from fastkv.chaos.local.polling import until
 from fastkv.cli.local_cluster.readiness import has_started
 from fastkv.config import load_config
 from fastkv.config.logging_setup import ConsoleFormatter, NodeContext
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.server import builder
 from fastkv.server.builder import boot_time_ns
+from fastkv.server.client_memory import ClientMemory
 from fastkv.server.runtime import EXIT_BROKEN, Runtime
 from fastkv.storage.directory import DataDirectory
 from tests.framework.cluster import Cluster, Node
@@ -62,6 +65,11 @@ class _Runtime(Runtime):
         self.stop(EXIT_BROKEN)
 
 
+def _unlimited_client_memory(_: MemoryBudget, *arguments: Any) -> ClientMemory:
+    """Ignore the size of the process, most of which belongs to earlier tests."""
+    return ClientMemory(MemoryBudget(sys.maxsize), *arguments)
+
+
 class _HeldWriter:
     """Wraps the log's writer, and reports no further write as durable."""
 
@@ -95,7 +103,10 @@ class InProcessNode(Node):
             self._logging(),
             DataDirectory.open(config.data_dir, cluster=config.cluster.name, node_id=config.node_id) as directory,
         ):
-            with mock.patch.object(builder, "boot_time_ns", self._clock_ns):
+            with (
+                mock.patch.object(builder, "boot_time_ns", self._clock_ns),
+                mock.patch("fastkv.server.runtime.ClientMemory", _unlimited_client_memory),
+            ):
                 runtime = self.runtime = _Runtime(config, directory)
             try:
                 await runtime.start()
