@@ -86,7 +86,7 @@ class StatusReports:
             described[node_id] = {
                 "id": node_id,
                 "address": member.raft,
-                "is_leader": role == "Leader",
+                "is_leader": role == "Leader" and term >= node.term,     # a report from an earlier term is outdated
                 "state": role,
                 "term": term,
                 "release": release or None,

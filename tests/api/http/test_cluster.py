@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from fastkv.api.http.cluster import ENDPOINTS
 from fastkv.api.http.routes import ELEMENTS, GROUPS, KEY, LEASE, MEMBER, PROMOTION, ROUTES
+from fastkv.chaos.injection.proxy import Rule
 from fastkv.version import __version__
 from tests.api.http.harness import HttpApi, MakeApi
+from tests.framework.cluster import eventually, running_cluster
 
 ALL = [
     "/", "/cluster/status", "/cluster/leader", "/cluster/nodes", "/cluster/log", "/health", "/livez", "/readyz",
@@ -19,6 +23,21 @@ def test_status_nodes_and_leader(api: HttpApi) -> None:
     assert (status["local_node_id"], status["is_leader"], nodes["cluster_size"]) == ("node-1", True, 1)
     for shown in (status["nodes"]["node-1"], nodes["nodes"]["node-1"], leader):
         assert (shown["id"], shown["address"], shown["state"]) == ("node-1", api.node.endpoint, "Leader")
+
+
+@pytest.mark.e2e
+def test_a_deposed_leader_is_not_named_while_its_report_is_on_the_way(tmp_path) -> None:
+    with running_cluster(tmp_path, proxied=True, extra="raft: {election_timeout_ms: 1000}") as cluster:
+        old = cluster.leader()
+        others = [node for node in cluster if node is not old]
+        cluster.network.set_between([old], others, Rule(delay_s=0.2))
+        new = others[0]
+        with ThreadPoolExecutor() as pool:
+            transfer = pool.submit(cluster.transfer_leadership, new)
+            nodes = eventually(lambda: (status := new.status())["is_leader"] and status["nodes"])
+            assert [name for name, node in nodes.items() if node["is_leader"]] == [new.node_id]
+            assert new.request("GET", "/cluster/leader")[1].get("id") != old.node_id
+            transfer.result()
 
 
 @pytest.mark.parametrize("accept", ["application/json", "application/x-ndjson"])
