@@ -117,20 +117,22 @@ def test_connections(cluster: Cluster) -> None:
 
 
 def test_writes_show_in_log_store_and_indexes(cluster: Cluster) -> None:
+    cluster.wait_until_equal()
     before = {node.node_id: Scrape(node) for node in cluster}
     leader = cluster.leader()
     for number in range(30):
         leader.put(f"write/{number}", "v" * 1000)
+    # A node may apply an entry that the others have synced before its own log has it.
+    awaited = {"keys": 30, "wal_batch_entries_sum": 30, "checkpoint_duration_seconds_count": 1}
     for node in cluster:
         old = before[node.node_id]
         new = until(
             node,
-            lambda now, old=old: now["keys"] >= old["keys"] + 30
-            and now["checkpoint_duration_seconds_count"] > old["checkpoint_duration_seconds_count"],
-            "the keys, and a checkpoint of them",
+            lambda now, old=old: all(now[name] >= old[name] + increase for name, increase in awaited.items()),
+            "the keys, their log entries, and a checkpoint",
         )
         for name in ("raft_commit_index", "raft_applied_index", "raft_proposals_committed_total",
-                     "raft_proposals_applied_total", "wal_batch_entries_sum"):  # fmt: skip
+                     "raft_proposals_applied_total"):  # fmt: skip
             assert new[name] - old[name] >= 30, name
         assert new["raft_applied_index"] <= new["raft_commit_index"]
         assert new["wal_fsync_duration_seconds_count"] > old["wal_fsync_duration_seconds_count"]
