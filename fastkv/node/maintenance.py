@@ -102,6 +102,7 @@ class Maintenance:
         if now // interval == (now - passed) // interval:
             return
         parts.members.record_disks()
+        parts.members.disconnect_removed_leader()
         if not parts.admin.has_scheduled_change:        # these would make the scheduled change fail
             parts.address_updater.propose_update(now)
             parts.versions.propose_update(now)

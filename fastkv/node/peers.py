@@ -76,7 +76,7 @@ class Peers:
 
     def removed_disks(self) -> tuple[int, ...]:
         """Return the disk IDs of permanently removed nodes, whose links must be closed."""
-        return self._parts.members.applied.removed
+        return self._parts.members.removed_disks
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""

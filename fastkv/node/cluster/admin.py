@@ -178,6 +178,9 @@ class Admin:
         died.
         """
         raft = self._raft
+        if raft.membership.get(raft.node_id) is None:
+            deliver(Status.NO_LEADER, {"error": "the leader is being removed; nothing was done"})
+            return
         planned = plan(raft.membership, change)       # reject an invalid change immediately
         if planned.has_sites and not capabilities_of(planned.version).sites:
             raise ChangeRefused(f"sites need release 0.6 on all nodes; the cluster uses protocol {planned.version}")
@@ -231,7 +234,7 @@ class Admin:
             return
         settled = raft.history.index <= raft.applied_index and not raft.membership.outgoing
         for forwarded in list(self._forwarded.values()) if settled else ():
-            # Members close their links to a removed leader, so its reply may never arrive.
+            # A removed leader exits, so its reply may never arrive.
             if raft.membership.get(forwarded.leader) is None:
                 self._confirm_removal(forwarded.leader)
         still = []

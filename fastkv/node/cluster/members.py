@@ -60,6 +60,17 @@ class Members:
         self._on_removed = on_removed
         self._on_bootstrap_rejected = on_bootstrap_rejected
         self._rejection_unsaved = False
+        self._removed_leader: Member | None = None
+        """A leader that has committed its own removal. It needs its links until it has transferred leadership."""
+        self._transfer_deadline = 0
+
+    @property
+    def removed_disks(self) -> tuple[int, ...]:
+        """The disk IDs of the removed nodes whose links must be closed."""
+        leader = self._removed_leader
+        if leader is None:
+            return self.applied.removed
+        return tuple(disk for disk in self.applied.removed if disk != leader.disk)
 
     @property
     def disks(self) -> dict[str, int]:
@@ -159,6 +170,9 @@ class Members:
 
     def changed(self) -> None:
         """Recheck the peers' identities and publish their addresses, after a membership change or a new link."""
+        leader = self._removed_leader
+        if leader is not None and self._raft.membership.get(leader.node_id) is not None:
+            self._forget_removed_leader()       # its replies must not count for the new member with its ID
         others = self._identities.wrong_disk_ids(self._raft.membership)
         confirmed = {node_id for node_id in others if self._is_confirmed(node_id, self._identities.disk_of(node_id))}
         self.wrong_disk_ids = others - confirmed
@@ -187,13 +201,30 @@ class Members:
         check_version_supported(membership, self._parameters.protocol_version, "the log")
         before, self.applied = self.applied, membership
         for member in before.members:
-            if membership.get(member.node_id) is None:
+            if membership.get(member.node_id) is not None:
+                continue
+            if member.node_id == self._raft.leader:
+                self._forget_removed_leader()
+                self._removed_leader = member
+                self._transfer_deadline = self._raft.ticks + self._raft.quorum_ticks
+            else:
                 self._identities.remove(member)
         self.changed()
         # Compare disk IDs, not node IDs: a new node that replays the log may see the removal of a previous node with
         # the same ID.
         if self._parameters.disk in membership.removed:
             self._on_removed(f"{self._parameters.node_id} was removed from the cluster")
+
+    def disconnect_removed_leader(self) -> None:
+        """Close the links to a removed leader after the time that a leadership transfer may take."""
+        if self._removed_leader is not None and self._raft.ticks >= self._transfer_deadline:
+            self._forget_removed_leader()
+            self.changed()
+
+    def _forget_removed_leader(self) -> None:
+        if self._removed_leader is not None:
+            self._identities.remove(self._removed_leader)
+            self._removed_leader = None
 
     def with_disks(self, membership: Membership) -> Membership:
         """Return the membership with the disk IDs of this node and of the members that have connected."""

@@ -11,7 +11,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.node.cluster.admin import parse_change
 from fastkv.node.dispatch import handle_frame
-from fastkv.raft import AddMember, Member, Message, Promote, Remove, UpdateAddress
+from fastkv.raft import AddMember, Member, Membership, Message, Promote, Remove, UpdateAddress
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
 from tests.marks import expect_mark
@@ -210,7 +210,7 @@ def test_a_node_learns_of_its_own_removal_from_a_peer_that_rejects_it(three: Ben
 
 @expect_mark("removal confirmed without the leader's reply")
 def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench) -> None:
-    """Members close their links to a removed node, so its reply races with the commit."""
+    """A removed leader exits, so its reply races with the commit."""
     three.follow("node-2")
     answers = ask(three, {"do": "remove", "id": "node-2"})
     joint = plan(three.node.raft.membership, Remove("node-2"))
@@ -222,6 +222,45 @@ def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench)
     three.sync()
     three.node.peers.lost("node-2")
     assert [(status, sorted(roles(answer))) for status, answer in answers] == [(Status.OK, ["node-1", "node-3"])]
+
+
+def apply_removal_of_leader(bench: Bench) -> Membership:
+    """Follow node-2, whose disk ID is 22, until its removal is applied. Return the final membership."""
+    bench.follow("node-2")
+    known = bench.node.raft.membership.with_member(Member("node-2", "there:2", disk=22))
+    joint = plan(known, Remove("node-2"))
+    bench.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[configuration(1, 1, known.encode())]))
+    assert bench.node.peers.handle_hello("node-2", 22, "there:2") == (Status.OK, "")
+    segments = [configuration(2, 1, joint.encode()), configuration(3, 1, joint.final().encode())]
+    bench.receive(Message(APPEND, "node-2", "node-1", 1, index=1, log_term=1, commit=3, segments=segments))
+    bench.sync()
+    assert bench.node.parts.members.applied == joint.final()
+    return joint.final()
+
+
+def test_a_removed_leader_stays_connected_while_it_transfers_leadership(three: Bench) -> None:
+    """The transfer waits for the writes that follow the removal in the log, and those need the followers' replies."""
+    apply_removal_of_leader(three)
+    three.ticks(three.node.raft.quorum_ticks - 1)
+    assert (three.node.peers.removed_disks(), three.addresses.get("node-2")) == ((), ("there:2",))
+    three.ticks(1)
+    assert (three.node.peers.removed_disks(), three.addresses.get("node-2")) == ((22,), None)
+
+
+def test_a_removed_leader_is_disconnected_when_its_id_is_reused(three: Bench) -> None:
+    added = plan(apply_removal_of_leader(three), AddMember(Member("node-2", "elsewhere:2")))
+    segments = [configuration(4, 2, added.encode())]
+    three.receive(Message(APPEND, "node-3", "node-1", 2, index=3, log_term=1, commit=3, segments=segments))
+    assert (three.node.peers.removed_disks(), three.addresses["node-2"]) == ((22,), ("elsewhere:2",))
+
+
+def test_a_removed_leader_leaves_changes_to_its_successor(three: Bench) -> None:
+    three.lead()
+    begin(three, {"do": "remove", "id": "node-1"})
+    commit(three)
+    commit(three)
+    assert three.node.raft.transferee
+    assert [status for status, _ in ask(three, ADD)] == [Status.NO_LEADER]
 
 
 def test_a_lost_response_is_an_unknown_outcome(three: Bench) -> None:
