@@ -190,7 +190,9 @@ def test_a_fault_that_is_left_out_leaves_the_others_as_they_are() -> None:
 def test_a_seed_is_the_same_run_in_every_process() -> None:
     """Neither hash order nor anything else of a process has a say."""
     program = (
+        "from tests.sim.shards import Deployment\n"
         "from tests.sim.world import World\n"
+        "print([world.digest() for world in Deployment(12).run(attempts=1).running])\n"
         "for seed in range(7, 13):\n"
         "    world = World(seed, nodes=5)\n"
         "    world.run(operations=300)\n"

@@ -37,7 +37,7 @@ class Topology:
         self._own_claim = b""
         self._callers: dict[bytes, tuple[Shard, float]] = {}
         """The claims of the shards that poll this node and when they expire, by their encoded form."""
-        self._waiters: set[asyncio.Event] = set()
+        self._waiters: dict[asyncio.Event, None] = {}      # ordered, so that a simulation can be repeated
 
     def update(self) -> None:
         """Follow the record and the latest descriptions."""
@@ -121,11 +121,11 @@ class Topology:
         """Wait until the record or a description has changed, but no longer than this."""
         waiter = asyncio.Event()
         timer = asyncio.get_running_loop().call_later(timeout_s, waiter.set)
-        self._waiters.add(waiter)
+        self._waiters[waiter] = None
         try:
             await waiter.wait()
         finally:
-            self._waiters.discard(waiter)
+            del self._waiters[waiter]
             timer.cancel()
 
     def publish(self, channel: bytes, message: bytes) -> None:
