@@ -114,7 +114,8 @@ def test_a_dead_link_causes_no_election_keeps_no_log_and_shows_as_lag(sites):
                 kv.put(f"large/{number % 4}", bytes(MIB // 2))
             eventually(lambda: sites_of(leader)["b"]["lag_s"] > 3, what="the lag")
             assert leader.metric('site_lag_seconds{site="b"}') > 3
-            assert sites_of(sites.b[0])["b"]["lag_s"] > 2
+            # The leader's figure can be ahead: the loss delayed the reports from which it counts.
+            eventually(lambda: sites_of(sites.b[0])["b"]["lag_s"] > 3, what="the site's own view of the lag")
             assert "unreachable" in sites.refusal(sites.a, "site", "switch", "b", "--timeout", 1)
             eventually(lambda: kv.put("k", "v") and leader.health()["log_bytes"] < 15 * MIB, what="a shorter log")
     sites.cluster.network.break_lossy()
