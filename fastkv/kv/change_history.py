@@ -145,6 +145,12 @@ class ChangeHistory:
         """Return whether a key's record shows that it has not changed after `revision`, which saves a search."""
         return 0 < self._table.peek_mod_revision(key) <= revision
 
+    def _skip_if_unchanged(self, view: RangeView) -> None:
+        """Let a view of one key skip the later changes, if none is of its key."""
+        is_behind = self.oldest <= view.caught_up < self._table.revision
+        if is_behind and _is_one_key(view) and self.is_unchanged(view.start, view.caught_up):
+            view.caught_up = self._table.revision
+
     def catch_up(self, view: RangeView) -> bool:
         """Let a view process some changes in memory, and return whether it is complete.
 
@@ -153,6 +159,7 @@ class ChangeHistory:
         memory = self._table.history
         if self.lacks(view.caught_up):
             raise Compacted(revision=self.oldest)
+        self._skip_if_unchanged(view)
         if view.caught_up < memory.compacted:
             raise WouldBlock(view)
         is_complete = view.catch_up(memory, self._table.revision)
@@ -165,8 +172,7 @@ class ChangeHistory:
         if len(self._reads) >= MAX_READS:
             fail(Status.OVERLOADED)
             return
-        if _is_one_key(view) and view.caught_up >= self.oldest and self.is_unchanged(view.start, view.caught_up):
-            view.caught_up = self._table.revision
+        self._skip_if_unchanged(view)
         self._reads.append(_Read(view, resume, fail))
         self.wake()
 

@@ -19,7 +19,7 @@ from fastkv.node.requests.watches import WatchFilter
 from fastkv.wire.client import ScanRequest
 from fastkv.wire.watches import decode_events
 from tests.kv.history_reads import finish, open_watches, read_key, run_steps
-from tests.kv.machine import delete, put
+from tests.kv.machine import Harness, delete, put
 from tests.reference.state_machine import State
 from tests.storage.history import HistoryNode
 
@@ -97,6 +97,21 @@ def test_a_range_is_counted_and_read_within_bounded_memory_while_writes_continue
         assert reader.view.nbytes < 12_000
     items = node.states[revision]
     assert data == b"".join(struct.pack("<II", len(key), len(record)) + key + record for key, record in items)
+
+
+@pytest.mark.parametrize("later", [None, put(b"quiet", b"new"), delete(b"quiet")], ids=["unchanged", "put", "deleted"])
+def test_a_view_of_one_key_visits_the_later_changes_only_if_the_key_has_changed(later):
+    node = Harness()
+    node.apply(put(b"quiet", b"old"))
+    revision = node.machine.revision
+    node.apply(*(put(b"busy", b"") for _ in range(30_000)))     # more than one step visits
+    if later is not None:
+        node.apply(later)
+    reader = node.machine.ranges.open(b"quiet", b"quiet\0", revision)
+    assert node.machine.history.catch_up(reader.view) == (later is None)
+    chunk, count = run_steps(node, reader.read(1))
+    assert count == 1
+    assert chunk.endswith(b"old")
 
 
 def count_loads(node):
