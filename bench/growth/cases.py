@@ -59,7 +59,8 @@ class Case:
     """Requests that are measured together, and leave the fixtures as they were. `setup` is not measured.
 
     `growth` applies to the axis of the fixtures that the case names. In the size of the store, the cost must be
-    constant, unless the case `is_on_store`.
+    constant, unless the case `is_on_store`. If it `shares_setup`, many executions follow one setup and its background
+    work, which would otherwise hide their cost.
     """
 
     name: str
@@ -67,6 +68,7 @@ class Case:
     steps: Sequence[Step]
     setup: Sequence[Step] = ()
     is_on_store: bool = False
+    shares_setup: bool = False
 
     @property
     def placeholders(self) -> set[str]:

@@ -7,6 +7,7 @@ limit. An opcode has the complexity of the same operation in etcd or Redis.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from bench.growth.cases import Case, Growth, Step, redis
@@ -35,12 +36,16 @@ def case(growth: Growth, about: str, *steps: Step, setup: Sequence[Step] = (), i
     return Case(f"{steps[0].api} {operations} {about}".strip(), growth, steps, setup, is_on_store)
 
 
+def old_read(about: str, read: Step) -> Case:
+    """Return a case that reads the key `old` at a `{revision}` that many changes have followed."""
+    return replace(case(LOGARITHMIC, about, read, setup=[rpc("KV/Put", key="old"), *_MANY_KEYS]), shares_setup=True)
+
+
 _STRING = {"key": "{string}", "range_end": "{string}~"}
 _PREFIX = {"key": "{prefix}", "range_end": "{prefix}~"}
 _LONG_KEY = redis("SET copy {value}")
 _WRITE_KEYS = """EVAL 'for i = 1, ARGV[1] do redis.call("SET", KEYS[1] .. i, ARGV[2]) end' 1 keys{n}: {n} {i}"""
 _MANY_KEYS = redis(_WRITE_KEYS)
-_OLD_REVISION = [rpc("KV/Put", key="old"), *_MANY_KEYS]
 _GRANT = rpc("Lease/LeaseGrant", TTL=1000)
 _REVOKE = rpc("Lease/LeaseRevoke", ID="{ID}")
 
@@ -50,11 +55,8 @@ ETCD = [
     case(CONSTANT, "keys_only of a range with a value", rpc("KV/Range", **_STRING, keys_only=True)),
     case(CONSTANT, "count_only of a value", rpc("KV/Range", **_STRING, count_only=True)),
     case(LOGARITHMIC, "of one key among many", rpc("KV/Range", key="{prefix}{member}")),
-    case(LOGARITHMIC, "before many changes", rpc("KV/Range", key="old", revision="{revision}"), setup=_OLD_REVISION),
-    case(
-        LOGARITHMIC, "of a range before many changes",
-        rpc("KV/Range", key="old", range_end="old~", revision="{revision}"), setup=_OLD_REVISION,
-    ),
+    old_read("before many changes", rpc("KV/Range", key="old", revision="{revision}")),
+    old_read("of a range before many changes", rpc("KV/Range", key="old", range_end="old~", revision="{revision}")),
     case(LINEAR, "of many keys", rpc("KV/Range", **_PREFIX)),
     case(LINEAR, "with a limit", rpc("KV/Range", **_PREFIX, limit=10)),
     case(Growth.LINEARITHMIC, "sorted", rpc("KV/Range", **_PREFIX, sort_order="DESCEND", sort_target="VALUE")),
@@ -90,7 +92,7 @@ ETCD = [
 NATIVE = [
     case(LINEAR, "of a value", op("GET", "get", "{string}")),
     case(CONSTANT, "of one key among many", op("GET", "get", "{prefix}{member}")),
-    case(LOGARITHMIC, "before many changes", op("GET", "get", "old", revision="{revision}"), setup=_OLD_REVISION),
+    old_read("before many changes", op("GET", "get", "old", revision="{revision}")),
     case(LINEAR, "of a value", op("PUT", "put", "key", "{value}")),
     case(CONSTANT, "over a value", op("PUT", "put", "copy", "x"), setup=_LONG_KEY),
     case(CONSTANT, "", op("PUT", "put", "key", "x", ttl=1000), op("INCR", "incr", "number")),

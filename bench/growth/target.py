@@ -21,6 +21,8 @@ from fastkv.api.etcd.schema import METHODS
 TIMEOUT_S = 120.0
 DEPTH = 16
 """A cheap case is executed this many times concurrently. Otherwise the cost of a round trip would hide its own."""
+SHARED_DEPTH = 256
+"""The executions that share a setup. Waking idle nodes can cost as much as a hundred reads."""
 IDLE_CHECKS, IDLE_S, IDLE_SHARE = 100, 0.2, 0.03
 ENDLESS = frozenset({"Watch/Watch", "Election/Observe", "Health/Watch"})
 """The streams of which only the first response is read."""
@@ -60,6 +62,9 @@ class Target:
         executions = [{**CONSTANTS, **fixtures, "i": number} for number in numbers]
         for step in case.setup:
             await self._run([step], executions)
+        if case.shares_setup:
+            await self.wait_until_idle()
+            executions = [dict(executions[0]) for _ in range(SHARED_DEPTH)]
         await self._wait_for_followers()
         before_s = self._cpu_seconds()
         await self._run(case.steps, executions)
@@ -67,7 +72,7 @@ class Target:
         spent_s = self._cpu_seconds() - before_s
         if any(step.operation == "FLUSHALL" for step in case.steps):
             self._built.clear()
-        return spent_s * 1e6 / depth
+        return spent_s * 1e6 / len(executions)
 
     async def wait_until_idle(self) -> None:
         """Wait for the end of background work, such as a checkpoint, but not for long."""
