@@ -13,6 +13,8 @@ import select
 import shutil
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -242,9 +244,16 @@ class Page:
 
     def click(self, selector: str) -> None:
         """Click the centre of an element with mouse events, which any covering element would intercept."""
-        box = eventually(lambda: self.on(selector, MIDDLE), what=f"{selector} to be there, and not below another")
-        for kind in ("mousePressed", "mouseReleased"):
-            self.call("Input.dispatchMouseEvent", type=kind, x=box[0], y=box[1], button="left", clickCount=1)
+        with self.clicking(selector):
+            pass
+
+    @contextmanager
+    def clicking(self, selector: str) -> Iterator[None]:
+        """Click an element, and hold the mouse button down during the block."""
+        x, y = eventually(lambda: self.on(selector, MIDDLE), what=f"{selector} to be there, and not below another")
+        self.call("Input.dispatchMouseEvent", type="mousePressed", x=x, y=y, button="left", clickCount=1)
+        yield
+        self.call("Input.dispatchMouseEvent", type="mouseReleased", x=x, y=y, button="left", clickCount=1)
 
     def press(self, key: str, *, shift: bool = False) -> None:
         """Press the named key."""

@@ -38,6 +38,23 @@ def test_a_ttl_is_set_changed_and_removed(cluster, client, page):
     assert client.ttl("queue") == -1
 
 
+@pytest.mark.parametrize(
+    ("write", "button", "read"),
+    [("SET busy", "[data-role=ttl]", "/kv/busy"), ("HSET busy field", "td button", "/elements")],
+)
+def test_a_click_counts_although_the_key_changes_during_it(cluster, client, page, write, button, read):
+    client.execute_command(*write.split(), "before")
+    opened(page, cluster.followers()[0], "keys?db=5&key=busy")
+    page.until_text("#value", "before")
+    with page.clicking(f"#value {button}"):
+        page.js("performance.clearResourceTimings()")
+        client.execute_command(*write.split(), "during")
+        page.until(f"performance.getEntriesByType('resource').some(e => e.name.includes({read!r}))")
+        page.js("new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
+    assert page.on("#editor", "e.open")
+    page.until_text("#value", "during")
+
+
 def test_a_renamed_key_keeps_its_ttl_and_replaces_no_other(cluster, client, page):
     client.set("old", "value", ex=1000)
     client.set("taken", "other")

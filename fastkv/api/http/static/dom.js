@@ -117,6 +117,14 @@ export function rescueFocus(element) {
 }
 
 /**
+ * Wait until no button in `root` is held down. One that is replaced meanwhile would get no click.
+ * @param {HTMLElement} root
+ */
+export async function untilReleased(root) {
+  while (root.querySelector('button:active')) await new Promise(requestAnimationFrame);
+}
+
+/**
  * Sync the children of `parent` with `items` by key. Reused children keep their focus, position and listeners.
  * @template Row
  * @param {HTMLElement} parent

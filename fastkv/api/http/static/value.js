@@ -14,6 +14,7 @@ import { BytesInput, ESCAPES } from './bytes_input.js';
 import { askFirst } from './dialog.js';
 import {
   $, el, focusedElement, formatBytes, formatDateTime, formatInt, query, queryAll, required, rescueFocus, setText,
+  untilReleased,
 } from './dom.js';
 import { openEditor } from './element_editor.js';
 import { ElementTable } from './elements.js';
@@ -147,6 +148,7 @@ export class ValuePane {
       const type = body.type === 'json' ? undefined : body.type;
       const table = type && (kept ? this.#shown?.table : this.#newTable(key, type));
       await table?.refresh();
+      await untilReleased(this.#host);
       if (loading.signal.aborted || key !== this.#key || this.#form) return;
       const expiry = expiryOf(body);
       const bytes = bytesOf(body, 'value');
@@ -169,7 +171,8 @@ export class ValuePane {
    * @param {CollectionType} type
    */
   #newTable(key, type) {
-    const table = new ElementTable(this.#db, key, type, this.#position, () => {
+    const table = new ElementTable(this.#db, key, type, this.#position, async () => {
+      await untilReleased(this.#host);
       if (this.#shown?.table === table && !this.#form && !this.#host.inert) this.#show();
     });
     return table;
