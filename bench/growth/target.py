@@ -52,6 +52,7 @@ class Target:
         self._client = client
         self._built: set[tuple[str, int]] = set()
         self._numbers = itertools.count()
+        self._heartbeats_s = 0.0    # the CPU time that idle nodes use in IDLE_S, if it is known
 
     async def measure(self, case: Case, size: int) -> float:
         """Return the CPU time for one execution of a case, in µs, with fixtures of this size."""
@@ -75,12 +76,19 @@ class Target:
         return spent_s * 1e6 / len(executions)
 
     async def wait_until_idle(self) -> None:
-        """Wait for the end of background work, such as a checkpoint, but not for long."""
+        """Wait for the end of background work, such as a checkpoint, but not for long.
+
+        On a slow machine, heartbeats alone exceed IDLE_SHARE. A wait that runs out learns their cost.
+        """
+        spent_s = []
         for _ in range(IDLE_CHECKS):
             before_s = self._cpu_seconds()
             await asyncio.sleep(IDLE_S)
-            if self._cpu_seconds() - before_s < IDLE_S * IDLE_SHARE:
+            spent_s.append(self._cpu_seconds() - before_s)
+            self._heartbeats_s = min(self._heartbeats_s, spent_s[-1])
+            if spent_s[-1] < IDLE_S * IDLE_SHARE + 2 * self._heartbeats_s:
                 return
+        self._heartbeats_s = min(spent_s)
 
     async def _provide(self, name: str, size: int) -> Any:
         value = value_of(name, size)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.growth import other_cases, redis_cases
+from bench.growth import other_cases, redis_cases, target
 from bench.growth.__main__ import CASES, compare, main, report
 from bench.growth.cases import Axis, Case, Result
 from bench.growth.fixtures import axis_of
@@ -92,6 +92,17 @@ def test_cases_are_selected_by_whole_words(capsys: pytest.CaptureFixture[str]) -
     assert main(["--list", "getbit", "KV/Compact"]) == 0
     listed = capsys.readouterr().out.splitlines()
     assert listed == ["O(N)       etcd KV/Put ; KV/Compact", "O(1)       GETBIT {string} 99999"]
+
+
+def test_costly_heartbeats_are_waited_out_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    heartbeats, checkpoint = [0.0, 0.014], [0.0, 0.2]       # CPU seconds before and after a check
+    readings = iter(heartbeats * target.IDLE_CHECKS + checkpoint * 3 + heartbeats)
+    monkeypatch.setattr(target, "IDLE_S", 0.001)
+    monkeypatch.setattr(target.Target, "_cpu_seconds", lambda _: next(readings))
+    slow = target.Target(None, 0, [], None, None)
+    asyncio.run(slow.wait_until_idle())
+    asyncio.run(slow.wait_until_idle())
+    assert list(readings) == []
 
 
 @pytest.mark.long
