@@ -143,7 +143,7 @@ class EncodedService:
             nonlocal watch
             if ended:
                 return
-            if may_read(caller, *keys, db):        # the caller's token may have expired meanwhile
+            if may_read(caller, *keys, db):        # its permissions may have changed meanwhile
                 watch = self._node.watches.open(watch_filter.in_db(db), after, notify, unread)
             else:
                 notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
@@ -155,12 +155,29 @@ class EncodedService:
                 self._node.watches.cancel(watch)
                 watch = None        # `notify` refers to this function, and that cycle would delay freeing both
 
+        def fail(status: int) -> None:
+            if not ended:
+                notify(status, 0, b"")
+
+        # Without a read round, a lagging node could start before changes that the caller has seen.
+        self._add_checked_read(caller, begin, fail)
+        return end
+
+    def _add_checked_read(self, caller: Caller, serve: Callable[[], None], fail: Callable[[int], None]) -> None:
+        """Queue a read task that checks the caller's grants itself. Repeat it if a permission change rejects it."""
+
+        def refused(status: int) -> None:
+            # A caller without grants may predate authentication, and must be admitted again.
+            if status == Status.OVERLOADED and caller.grants is not None:
+                self._add_checked_read(caller, serve, fail)
+            else:
+                fail(status)
+
         ingress = self._node.ingress
         if ingress.refuse_reads:
-            notify(ingress.refuse_reads, 0, b"")
-        else:       # without a read round, a lagging node could start before changes that the caller has seen
-            ingress.add_read_task(begin, lambda status: None if ended else notify(status, 0, b""))
-        return end
+            fail(ingress.refuse_reads)
+        else:
+            ingress.add_read_task(serve, refused)
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0, *, with_keys: bool = True) -> None:
         """Read all leases (`lease_id` 0), or one lease with its keys. The payload of OK is a LEASES response body."""

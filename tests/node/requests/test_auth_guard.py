@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
+from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
 from fastkv.kv.auth import AuthDocument
 from fastkv.node.dispatch import handle_frame
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import Message
 from fastkv.raft.messages import HEARTBEAT
+from fastkv.service.encoded import EncodedService
+from fastkv.service.principal import UNRESTRICTED, Caller
 from tests.kv.machine import put
 from tests.node.conftest import Bench
 from tests.node.peers import acknowledge, append, change_rules, forward
@@ -108,3 +114,28 @@ def test_a_write_admitted_just_before_new_rules_does_not_get_their_stamp(leader:
     leader.node.parts.auth_changed()
     leader.node.run_iteration()
     assert [answer[0] for answer in answers] == [Status.OVERLOADED]
+
+
+def start_watch_during_change(caller: Caller, change: Callable[[], object] = lambda: None) -> list[int]:
+    """Return the statuses that a watch gets if permissions change before its read round."""
+    bench = Bench(("node-1",))
+    bench.lead()
+    bench.node.guard.auth_required = True
+    notified: list[int] = []
+    service = EncodedService(bench.node, lambda: True)
+    service.watch(caller, WatchFilter(b"k"), None, lambda status, *_: notified.append(status), lambda: 0)
+    change()
+    bench.node.parts.auth_changed()
+    bench.node.run_iteration()
+    return notified
+
+
+@pytest.mark.parametrize(("end", "status"), [(b"z", Status.OK), (b"b", Status.PERMISSION_DENIED)])
+def test_a_watch_that_is_starting_follows_the_new_permissions(end: bytes, status: Status) -> None:
+    grants = Grants()
+    grants.replace([(b"a", b"x")], [])
+    assert start_watch_during_change(Caller("reader", grants), lambda: grants.replace([(b"a", end)], [])) == [status]
+
+
+def test_a_watch_admitted_before_authentication_was_enabled_does_not_start() -> None:
+    assert start_watch_during_change(UNRESTRICTED) == [Status.OVERLOADED]
