@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import random
 from typing import Any
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.router import Router
 from fastkv.codec import Opcode, Status
-from fastkv.errors import ProtocolError, error_for
-from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
+from fastkv.errors import ChangeRefused, ProtocolError, error_for
+from fastkv.wire.client import CONCURRENT_CHANGE, LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
+
+MAX_BACKOFF_S = 0.1
 
 
 class AdminMixin:
@@ -43,13 +47,25 @@ class AdminMixin:
             await kv.admin({"do": "rules", "set": "role", "name": "cache", "read": [{"keys": "*", "db": 1}]})
             await kv.admin({"do": "rules", "add": "password", "name": "web", "password": new_password})
         """
+        deadline = self._cluster.deadline(timeout)
+        while True:
+            try:
+                return await self._admin_once(request, timeout)
+            except ChangeRefused as error:
+                # Shards also change users by themselves, when they adopt those of another.
+                may_retry = str(error) == CONCURRENT_CHANGE and "if_version" not in request
+                if not may_retry or asyncio.get_running_loop().time() >= deadline:
+                    raise
+            await asyncio.sleep(random.uniform(0, MAX_BACKOFF_S))
+
+    async def _admin_once(self, request: dict[str, Any], timeout_s: float | None) -> dict[str, Any]:
         # A slow read is resent to another node, so diagnostic reports, which may take seconds, are not reads.
         is_read = request.get("do") in ("members", "access", "quotas")
         body = json.dumps(request).encode()
-        reply = await self._cluster.request(Opcode.ADMIN, body, writes=not is_read, timeout_s=timeout)
+        reply = await self._cluster.request(Opcode.ADMIN, body, writes=not is_read, timeout_s=timeout_s)
         if reply.status == Status.MOVED and self._router.follows:
-            first = await self._router.first(timeout)
-            reply = await first.cluster.request(Opcode.ADMIN, body, writes=True, timeout_s=timeout)
+            first = await self._router.first(timeout_s)
+            reply = await first.cluster.request(Opcode.ADMIN, body, writes=True, timeout_s=timeout_s)
         try:
             answer = json.loads(reply.body)
         except ValueError:

@@ -38,6 +38,8 @@ ROUTING_CLIENT_ID = "fastkv-routing"
 """The ID of a client that follows MOVED to other shards."""
 PINNED_CLIENT_ID = "fastkv-pinned"
 """The ID of a client that stays with its endpoints."""
+CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
+"""The `error` of an ADMIN request that may simply be sent again. Clients compare the text."""
 IS_IDEMPOTENCY_KEY = 1 << 63
 """Set in a command's client ID if the command carries an idempotency key instead of a session."""
 CLIENT_VERSION = 1

@@ -19,7 +19,7 @@ from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked
 from fastkv.api.etcd.schema import pb
 from fastkv.kv.auth import ADMIN, ADMINISTRATOR, AuthDocument, Range, Role, User, describe_range
-from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE
+from fastkv.wire.client import CONCURRENT_CHANGE
 
 ROOT = "root"
 MAX_ATTEMPTS = 20

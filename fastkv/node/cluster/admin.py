@@ -32,7 +32,7 @@ from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.sites import DEFAULT_SITE
-from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE, AuthChanges
+from fastkv.node.cluster.auth_changes import AuthChanges
 from fastkv.node.cluster.eligibility import TransferReason
 from fastkv.node.cluster.members import describe_member
 from fastkv.node.interfaces import NodeParameters, Transport
@@ -50,6 +50,7 @@ from fastkv.raft import (
     UpdateAddress,
 )
 from fastkv.raft.membership import Change, plan
+from fastkv.wire.client import CONCURRENT_CHANGE
 from fastkv.wire.members import MemberStatus
 
 Request = dict[str, Any]

@@ -15,10 +15,10 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.model.capabilities import EXTENDED_USERS_MIN_VERSION, Capabilities, capabilities_of
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
+from fastkv.wire.client import CONCURRENT_CHANGE
 
 Deliver = Callable[[int, dict[str, Any]], None]
 MAX_TIME_MS = 1 << 53
-CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
 NOT_FIRST_SHARD = "this cluster cannot change the users and roles of all shards: use shard {!r}; nothing was done"
 AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
 DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"

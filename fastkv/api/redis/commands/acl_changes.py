@@ -19,8 +19,8 @@ from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session
 from fastkv.kv.auth import PASSWORD_NOT_FOUND, AuthDocument
-from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE
 from fastkv.service.slices import CHUNK_ITEMS, in_chunks, pause
+from fastkv.wire.client import CONCURRENT_CHANGE
 
 RULE_BYTES = 1024
 RULE_COPIES = 16
