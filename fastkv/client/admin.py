@@ -48,15 +48,22 @@ class AdminMixin:
             await kv.admin({"do": "rules", "add": "password", "name": "web", "password": new_password})
         """
         deadline = self._cluster.deadline(timeout)
+        loop = asyncio.get_running_loop()
+        timeout_s = timeout
+        # A later retry could time out, which would turn a refusal into an unknown outcome.
+        last_retry = (loop.time() + deadline) / 2
         while True:
             try:
-                return await self._admin_once(request, timeout)
+                return await self._admin_once(request, timeout_s)
             except ChangeRefused as error:
                 # Shards also change users by themselves, when they adopt those of another.
-                may_retry = str(error) == CONCURRENT_CHANGE and "if_version" not in request
-                if not may_retry or asyncio.get_running_loop().time() >= deadline:
+                if str(error) != CONCURRENT_CHANGE or "if_version" in request:
                     raise
-            await asyncio.sleep(random.uniform(0, MAX_BACKOFF_S))
+                await asyncio.sleep(random.uniform(0, MAX_BACKOFF_S))
+                now = loop.time()
+                if now >= last_retry:
+                    raise
+                timeout_s = deadline - now
 
     async def _admin_once(self, request: dict[str, Any], timeout_s: float | None) -> dict[str, Any]:
         # A slow read is resent to another node, so diagnostic reports, which may take seconds, are not reads.
