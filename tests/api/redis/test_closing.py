@@ -128,6 +128,39 @@ def test_a_shutdown_closes_a_connection_after_a_single_transaction(serve, monkey
 
 
 @pytest.mark.integration
+def test_a_shutdown_closes_a_connection_whose_next_transaction_is_unread(serve):
+    served, replies = serve(), b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n"
+    with socket.create_connection(("127.0.0.1", served.port), PATIENCE_S) as client:
+        client.sendall(b"MULTI\r\nSET job %b\r\nEXEC\r\n" % (b"x" * 1000))
+        assert receive(client, len(replies)) == replies
+        (connection,) = served.server.connections
+
+        def send_and_stop() -> bool:
+            client.sendall(b"MULTI\r\nDEL job\r\nEXEC\r\n")
+            served.server.stop_reading()
+            return connection.finished
+
+        assert served.node.call(send_and_stop)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("before", "is_closed"), [(b"", True), (b"SET n 1\r\n", False)])
+def test_a_shutdown_closes_a_connection_within_a_transaction_that_can_be_resent(serve, monkeypatch, before, is_closed):
+    monkeypatch.setattr(redis_connection, "QUIET_S", PATIENCE_S, raising=False)
+    served, replies = serve(), b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n"
+    with socket.create_connection(("127.0.0.1", served.port), PATIENCE_S) as client:
+        client.sendall(b"MULTI\r\nSET job %b\r\nEXEC\r\n" % (b"x" * 1000))
+        assert receive(client, len(replies)) == replies
+        client.sendall(before + b"MULTI\r\n" + pack(("SET", "job", bytes(10_000)))[:100])
+        replies = b"+OK\r\n" * (1 + bool(before))
+        assert receive(client, len(replies)) == replies
+        (connection,) = served.server.connections
+        served.node.call(served.server.stop_reading)
+        assert connection.finished == is_closed
+        served.node.call(connection.abort)
+
+
+@pytest.mark.integration
 def test_a_shutdown_does_not_make_redis_py_resend_a_pipeline(serve, pool, monkeypatch):
     monkeypatch.setattr(redis_connection, "QUIET_S", 1.0, raising=False)
 

@@ -99,6 +99,7 @@ cdef struct Burst:
     Py_ssize_t nbytes               # received since the connection was last idle
     bint is_pipelined               # the client has sent several commands without waiting for a reply
     bint has_exec
+    bint has_executed               # a command has started outside MULTI, here or in a burst that this may continue
     bint is_transaction             # it ends with its only EXEC, so the client waits before it sends more
 
 
@@ -291,6 +292,7 @@ cdef class RedisConnection(Dispatcher):
             self.burst.is_pipelined = True
         elif self.reader.end == 0 and not self.reader.expected_count:
             self.burst.is_pipelined = self.is_long_burst()
+            self.burst.has_executed &= self.burst.is_pipelined and not self.burst.is_transaction
             self.burst.nbytes, self.burst.has_exec = 0, False
         self.burst.is_transaction = False
         self.burst.nbytes += nbytes
@@ -450,6 +452,7 @@ cdef class RedisConnection(Dispatcher):
             return False
         else:
             self.pass_to_owner(is_exec)
+        self.burst.has_executed |= is_exec or not self.queue.is_open
         if is_exec:
             self.burst.is_transaction, self.burst.has_exec = is_last and not self.burst.has_exec, True
         # Closing the connection after an oversized request would make the client resend the commands before it.
@@ -700,13 +703,13 @@ cdef class RedisConnection(Dispatcher):
             self.send()
 
     def finish(self, bytes rejection=None):
-        """Stop dispatching commands, and close once all that were received have their replies.
+        """Stop dispatching commands, and close once all that have started have their replies.
 
-        `rejection` is the reply to the commands that have not started; by default, that the node is shutting down.
+        `rejection` is the reply to the rest of a pipeline; by default, that the node is shutting down.
         """
         if self.phase in (AWAITING_QUIET, DRAINING):
             return
-        if self.phase != CLOSING and (self.has_backlog() or self.may_be_sending()):
+        if self.phase != CLOSING and self.needs_rejections():
             # Without these replies, a client would resend the part of its pipeline that was executed. They are held
             # back while it sends, or a client that sends one pipeline after another would never be quiet.
             self.move(AWAITING_QUIET, self.rejection or Rejection(rejection or SHUTTING_DOWN))
@@ -718,11 +721,19 @@ cdef class RedisConnection(Dispatcher):
             self.set_reading(False)
             self.send_and_maybe_close()
 
+    cdef bint needs_rejections(self) except -1:
+        """Return whether to reject commands before closing. Some clients only recover from a closed connection."""
+        if self.phase == SERVING and self.queue.is_open and not self.burst.has_executed:
+            return False            # resending the transaction repeats nothing
+        return self.has_backlog() or self.may_be_sending()
+
     cdef bint may_be_sending(self) except -1:
         """Return whether the client may be in the middle of a pipeline, although the backlog is empty."""
         cdef uint32_t silent_us
         if self.burst.is_pipelined and self.has_partial_command():
             return True
+        if self.burst.is_transaction and self.is_idle():
+            return False            # any further input is a new request
         read_clock(&self.stats.counts)
         silent_us = self.stats.counts.now_us - self.received_us
         cdef bint may_continue = silent_us < QUIET_S * 1e6 and not self.burst.is_transaction
