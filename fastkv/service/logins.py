@@ -35,6 +35,8 @@ class LoginId(NamedTuple):
 
     group: bytes
     digest: bytes
+    marker: bytes
+    """Identifies the password. It is recorded like a token, and expires with the last of the password's tokens."""
 
 
 class _Issued(NamedTuple):
@@ -64,12 +66,21 @@ def digest_of(token: str, stored: str) -> bytes:
 
 
 def login_id(token: str, stored: str) -> LoginId:
-    """Return the group and the digest of a token of a user whose password has the hash `stored`."""
-    return LoginId(_group_of(stored), digest_of(token, stored))
+    """Return the ID of a token of a user whose password has the hash `stored`."""
+    group, marker = _group_and_marker_of(stored)
+    return LoginId(group, digest_of(token, stored), marker)
 
 
-def _group_of(stored: str) -> bytes:
-    return sha256(stored.encode()).digest()[:1]
+def _group_and_marker_of(stored: str) -> tuple[bytes, bytes]:
+    digest = sha256(stored.encode()).digest()
+    return digest[:1], digest[1:17]
+
+
+def _expiry_in(record: bytes, digest: bytes) -> int:
+    """Return the expiry of a token or a marker, or 0."""
+    at = record.find(digest)
+    expiry_ms: int = LOGIN.unpack_from(record, at)[1] if at >= 0 and at % LOGIN.size == 0 else 0
+    return expiry_ms
 
 
 class Logins:
@@ -99,18 +110,16 @@ class Logins:
 
     def _recorded_ms(self, login: LoginId) -> int:
         """Return the expiry of a token as this node has applied it, or 0."""
-        for record in self._records_of(login.group):
-            if (at := record.find(login.digest)) >= 0 and at % LOGIN.size == 0:
-                expiry_ms: int = LOGIN.unpack_from(record, at)[1]
-                return expiry_ms
-        return 0
+        grouped, ungrouped = self._records_of(login.group)
+        return _expiry_in(grouped, login.digest) or _expiry_in(ungrouped, login.digest)
 
     def may_exist_for(self, stored: str) -> bool:
         """Return whether any node may accept a token that was issued for the password with this hash."""
-        group = _group_of(stored)
-        if not self.are_supported or group in self._unrecorded:
+        group, marker = _group_and_marker_of(stored)
+        if not self.are_supported or any(each.marker == marker for each in self._unrecorded.get(group, ())):
             return True
-        return last_expiry_ms(self._records_of(group)) > self._node.time.now_ms
+        grouped, ungrouped = self._records_of(group)
+        return max(_expiry_in(grouped, marker), last_expiry_ms([ungrouped])) > self._node.time.now_ms
 
     def issue(self, name: str, stored: str, done: Callable[[str], object]) -> None:
         """Pass `done` a token for a user, once the other nodes accept it or that has failed for now."""
@@ -165,9 +174,12 @@ class Logins:
                 self._schedule()
             then()
 
-        words = [RENEW_LOGINS, b"%d" % now_ms, renewed]
+        words = [RENEW_LOGINS, b"%d" % now_ms]
         if self._node.capabilities.login_groups:
-            words.append(group)
+            markers = b"".join(LOGIN.pack(each.marker, self._seen[each]) for each in logins)
+            words += [renewed + markers, group]
+        else:
+            words.append(renewed)
         self._commands.write(UNRESTRICTED, CommandRequest([words]), lambda reply: done(reply.status))
 
     def close(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import time
 from base64 import urlsafe_b64decode
@@ -156,6 +157,24 @@ def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_unti
         asyncio.run(scenario(authenticator))
     finally:
         authenticator.close()
+
+
+@pytest.mark.integration
+def test_the_tokens_of_a_password_are_not_attributed_to_others_in_its_group(tmp_path):
+    """Removing a password rejects the requests in flight if it may have tokens."""
+    used = "hash"
+    hashes = (f"hash-{number}" for number in itertools.count())
+    unused = next(each for each in hashes if login_id("", each).group == login_id("", used).group)
+    tokens = []
+    with running_node(tmp_path) as node:
+        logins = node.runtime.service.authenticator.logins
+        node.until(lambda: logins.are_supported)
+        node.call(partial(logins.issue, "user", used, tokens.append))
+        node.until(lambda: tokens)
+    with running_node(tmp_path) as node:
+        logins = node.runtime.service.authenticator.logins
+        node.until(lambda: logins.is_valid(login_id(tokens[0], used)))
+        assert node.call(lambda: [*map(logins.may_exist_for, (used, unused))]) == [True, False]
 
 
 @pytest.mark.long
