@@ -6,8 +6,8 @@
 
 One connection sends one request at a time. The third node is paused, so the same follower completes each quorum.
 Callgrind slows a node down about fifty times, which would inflate the share of its periodic work. So the timers are not
-counted, and the ticks are long. A tick still causes messages, so the lowest of several rounds counts; on a busy
-machine, no round is short enough to avoid them. The counts cover all threads, but not the kernel.
+counted, and the ticks are long. A tick still causes messages, so the lowest of several rounds counts. A machine on
+which too few rounds avoid them gives no result. The counts cover all threads, but not the kernel.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes
@@ -46,6 +46,9 @@ CALLGRIND = [
 START_S = 600.0
 SETTLE_S = 35.0
 """A new cluster needs three ticks to finish its own requests."""
+TICK_FUNCTION = "handle_status"
+"""A profile has this function if the other node has ticked."""
+MIN_ROUNDS_WITHOUT_TICK = 3
 
 LOADS: dict[str, tuple[type[Api], Callable[[Any, str], object]]] = {
     "SET": (Redis, lambda client, key: client.send("SET", key, VALUE)),
@@ -56,6 +59,17 @@ LOADS: dict[str, tuple[type[Api], Callable[[Any, str], object]]] = {
     "HTTP put": (Http, lambda client, key: client.put(key, VALUE.encode())),
     "gRPC put": (Etcd, lambda client, key: client.put(key, VALUE.encode())),
 }
+
+
+class Round(NamedTuple):
+    """The instructions of one round by role, and whether they include the messages of a tick."""
+
+    totals: dict[str, int]
+    has_tick: bool
+
+
+class TooSlowError(RuntimeError):
+    """The rounds took so long that the counts include the work of ticks."""
 
 
 def main() -> int:
@@ -128,14 +142,26 @@ def measure(
                 api, request = LOADS[name]
                 with api(leader, timeout_s=START_S) as client:
                     _repeat(request, client, WARM_UP_REQUESTS)
-                    lowest = dict.fromkeys(counted, sys.maxsize)
-                    for _ in range(rounds):
-                        totals = count(name, partial(_repeat, request, client, REQUESTS))
-                        lowest = {role: min(lowest[role], totals[role] // REQUESTS) for role in counted}
-                        if all(is_low_enough(name, role, lowest[role]) for role in counted):
-                            break
+                    count_round = partial(count, name, partial(_repeat, request, client, REQUESTS))
+                    lowest = lowest_counts(name, (count_round() for _ in range(rounds)), is_low_enough)
                 yield name, lowest
         nodes.close()
+
+
+def lowest_counts(
+    load: str, rounds: Iterable[Round], is_low_enough: Callable[[str, str, int], bool]
+) -> dict[str, int]:
+    """Return each role's lowest instructions per request. Raise TooSlowError if ticks may have inflated them."""
+    lowest: dict[str, int] = {}
+    without_tick = 0
+    for totals, has_tick in rounds:
+        lowest = {role: min(lowest.get(role, sys.maxsize), total // REQUESTS) for role, total in totals.items()}
+        if all(is_low_enough(load, role, count) for role, count in lowest.items()):
+            return lowest
+        without_tick += not has_tick
+    if without_tick < MIN_ROUNDS_WITHOUT_TICK:
+        raise TooSlowError(f"only {without_tick} rounds of {load} ended between two ticks: use an idle machine")
+    return lowest
 
 
 def _repeat(request: Callable[[Any, str], object], client: Api, count: int) -> None:
@@ -145,20 +171,23 @@ def _repeat(request: Callable[[Any, str], object], client: Api, count: int) -> N
 
 def _count(
     nodes: dict[str, Node], directory: Path, profiles: Path | None, name: str, action: Callable[[], None]
-) -> dict[str, int]:
+) -> Round:
     """Return each node's instructions during an action."""
     _control(nodes.values(), "zero")
     action()
     _control(nodes.values(), "dump")
     totals = {}
+    has_tick = False
     for role in nodes:
         (dump,) = directory.glob(f"{role}.*")
-        totals[role] = int(re.findall(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[0])
+        profile = dump.read_text()
+        totals[role] = int(re.findall(r"^totals: (\d+)", profile, re.MULTILINE)[0])
+        has_tick |= TICK_FUNCTION in profile
         if profiles:
             profiles.mkdir(parents=True, exist_ok=True)
             shutil.copy(dump, profiles / f"{name.replace(' ', '-')}.{role}")
         dump.unlink()
-    return totals
+    return Round(totals, has_tick)
 
 
 def _control(nodes: Iterable[Node], command: str) -> None:
