@@ -99,7 +99,7 @@ cdef struct Burst:
     Py_ssize_t nbytes               # received since the connection was last idle
     bint is_pipelined               # the client has sent several commands without waiting for a reply
     bint has_exec
-    bint has_executed               # a command has started outside MULTI, here or in a burst that this may continue
+    bint may_have_effects           # a command has started outside MULTI, here or in a burst that this may continue
     bint is_transaction             # it ends with its only EXEC, so the client waits before it sends more
 
 
@@ -292,7 +292,7 @@ cdef class RedisConnection(Dispatcher):
             self.burst.is_pipelined = True
         elif self.reader.end == 0 and not self.reader.expected_count:
             self.burst.is_pipelined = self.is_long_burst()
-            self.burst.has_executed &= self.burst.is_pipelined and not self.burst.is_transaction
+            self.burst.may_have_effects &= self.burst.is_pipelined and not self.burst.is_transaction
             self.burst.nbytes, self.burst.has_exec = 0, False
         self.burst.is_transaction = False
         self.burst.nbytes += nbytes
@@ -452,7 +452,7 @@ cdef class RedisConnection(Dispatcher):
             return False
         else:
             self.pass_to_owner(is_exec)
-        self.burst.has_executed |= is_exec or not self.queue.is_open
+        self.burst.may_have_effects |= is_exec or not self.queue.is_open
         if is_exec:
             self.burst.is_transaction, self.burst.has_exec = is_last and not self.burst.has_exec, True
         # Closing the connection after an oversized request would make the client resend the commands before it.
@@ -723,7 +723,7 @@ cdef class RedisConnection(Dispatcher):
 
     cdef bint needs_rejections(self) except -1:
         """Return whether to reject commands before closing. Some clients only recover from a closed connection."""
-        if self.phase == SERVING and self.queue.is_open and not self.burst.has_executed:
+        if self.phase == SERVING and self.queue.is_open and not self.burst.may_have_effects:
             return False            # resending the transaction repeats nothing
         return self.has_backlog() or self.may_be_sending()
 

@@ -5,6 +5,8 @@
 A record in the private key space has `16-byte digest | u64 expiry in cluster time` for each login, latest first. Each
 group, which is one byte, has its own record, so that a login does not rewrite all others. Before protocol version 11,
 there is only the record without a group.
+
+A group's record also has a marker for each password with tokens, in the same form as a login.
 """
 
 from fastkv._core.redis.context cimport Context
