@@ -97,7 +97,6 @@ class Router:
         merged = resolve([*shards, *self.shards])
         if self._is_closed or (len(merged) < 2 and not self.shards):    # the endpoints may be the only way to it
             return
-        self.shards = merged
         seed = self.seed.cluster
         sites = (node.site for each in merged for node in each.nodes if (each.name, node.node_id) == seed.last_node)
         for name, addresses in shard_addresses(merged, seed.endpoints, seed.reached, next(sites, "")).items():
@@ -105,6 +104,7 @@ class Router:
                 self._routes[name] = self._open(addresses.preferred, replace(self._settings, cluster=name))
             self._routes[name].cluster.endpoints = addresses.preferred
             self._routes[name].cluster.fallbacks = addresses.fallbacks
+        self.shards = merged        # last, because a blocking client calls `route` from another thread
 
     def _search_soon(self) -> None:
         """Ask the other shards about one that cannot be reached. A restore may have replaced it."""
