@@ -56,6 +56,9 @@ def test_the_preflight_checks_and_the_control_plane_phases(tmp_path):
     def kubectl(*arguments):
         return run("kubectl", kubeconfig, f"--cache-dir={tmp_path}/cache", *arguments)
 
+    def is_ready():     # until then, the API server exits if one of its own writes loses the connection
+        return not any(kubectl("get", *what).returncode for what in (["--raw=/readyz"], ["namespace", "kube-public"]))
+
     kubeconfig = f"--kubeconfig={tmp_path}/super-admin.conf"
     with running_secure_cluster(tmp_path, auth=False, etcd=True, settings={"tls": {"verify_clients": True}}) as cluster:
         nodes = list(cluster)
@@ -74,10 +77,7 @@ def test_the_preflight_checks_and_the_control_plane_phases(tmp_path):
         name, *flags = yaml.safe_load(manifest.read_text())["spec"]["containers"][0]["command"]
         with subprocess.Popen([program(name), *flags], env={}) as apiserver:
             try:
-                eventually(
-                    lambda: not kubectl("get", "namespace", "kube-public").returncode,
-                    within_s=START_TIMEOUT_S, what="the API server",
-                )  # fmt: skip
+                eventually(is_ready, within_s=START_TIMEOUT_S, what="the API server")
                 phase("upload-config", "kubeadm", kubeconfig)
                 for node in nodes[1:]:
                     node.kill()
