@@ -24,14 +24,13 @@ def test_outgoing_connections_leave_places_for_clients():
 
 @pytest.mark.e2e
 @pytest.mark.long
-@pytest.mark.timeout(600)
 def test_more_than_256_users_watch_another_shard(tmp_path):
     names = [f"t{number}" for number in range(300)]
     with Deployment(tmp_path, secure=True) as shards, ExitStack() as stack:
         (owner,), (entry,) = shards.start(a=1, b=1)
+        change = {"set": "token", "user": "admin", "sha256": hash_token("secret")}
         with binary_client(owner) as kv:
-            for name in names:
-                kv.admin({"do": "rules", "set": "token", "name": name, "user": "admin", "sha256": hash_token("secret")})
+            kv.admin({"do": "rules", "changes": [change | {"name": name} for name in names]})
         eventually(lambda: names[-1] in entry.request("GET", "/cluster/access")[1]["tokens"], within_s=60)
         tokens = [Login(token=f"{name}.secret") for name in names]
         watches = [stack.enter_context(watching(entry, f"key={quote(LOW)}", user=token)) for token in tokens]
