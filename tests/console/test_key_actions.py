@@ -129,6 +129,17 @@ def test_an_element_is_found_among_20000(cluster, client, page, kind):
     page.until_text("#value", "Nothing found.")
 
 
+def test_keys_are_counted_although_the_last_dialog_has_only_just_closed(cluster, client, page):
+    client.set("job", "v")
+    opened(page, cluster.followers()[0], "keys?db=5&q=job&key=job")
+    page.click("#value [data-role=ttl]")
+    page.until("document.querySelector('#editor').open")
+    page.js("(document.querySelector('#editor').close(), document.querySelector('#delete-all').click())")
+    page.click("#editor [data-role=Delete]")
+    page.until_text("#editor .note", "Deleted 1 key.")
+    assert client.dbsize() == 0
+
+
 def test_a_pattern_is_counted_and_sampled_before_it_is_deleted(cluster, client, page):
     client.mset({f"job:{number:04}:{end}": "v" for number in range(1500) for end in ("log", "data")})
     client.rpush("job:list:log", "kept, because of its type")

@@ -3,7 +3,7 @@
 import { asApiError, deleteMatching } from './api.js';
 import { abbreviate, bytesOf, compare, nextOf, showKey } from './bytes.js';
 import { FormDialog, button } from './dialog.js';
-import { $, el, formatInt, plural, query, required, setText } from './dom.js';
+import { el, formatInt, plural, query, required, setText } from './dom.js';
 import { countKeys } from './key_search.js';
 import { describeMissing, onEachShard } from './shards.js';
 
@@ -32,7 +32,7 @@ export class BulkDelete {
     this.#start.hidden = true;
     this.#dialog.open(`Delete the ${keys} ${abbreviate(text)} from database ${search.db}`,
       [this.#sample, this.#progress], [this.#start]);
-    $('editor').onclose = () => this.#stopped.abort();
+    this.#dialog.onClosed = () => this.#stopped.abort();
     this.#count();
   }
 

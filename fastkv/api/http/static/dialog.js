@@ -34,7 +34,12 @@ export const button = (name, click, tone) => (
   el('button', { type: 'button', 'data-role': name, class: tone, click }, name));
 
 export class FormDialog {
+  /** @type {FormDialog | undefined} */
+  static #last;
+
   note = el('p', { class: 'note', role: 'status' });
+  /** Called when the form has been closed, possibly more than once. */
+  onClosed = () => {};
   #form = el('div', { class: 'editor' });
 
   /**
@@ -53,8 +58,15 @@ export class FormDialog {
         actions.lastChild?.dispatchEvent(new Event('click'));
       },
     }, el('h3', { class: 'key' }, title), ...fields, this.note, actions);
+    // The browser reports a close late, so the event of the last form may arrive while this one is open.
+    FormDialog.#last?.onClosed();
+    FormDialog.#last = this;
     $('editor').replaceChildren(this.#form);
-    $('editor').onclose = () => rescueFocus($('value'));      // the button that opened it may have been redrawn
+    $('editor').onclose = () => {
+      if ($('editor').open) return;
+      this.onClosed();
+      rescueFocus($('value'));      // the button that opened it may have been redrawn
+    };
     $('editor').showModal();
   }
 
