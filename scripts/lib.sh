@@ -5,7 +5,7 @@
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 VENV="$ROOT/.venv"
 STAMP="$VENV/fastkv-stamp"
-MINIMUM_PYTHON="3.11"
+MINIMUM_PYTHON=3.14 # as in .python-version
 
 say() { printf '%s\n' "$*" >&2; }
 
@@ -70,10 +70,11 @@ use_cached_programs() {
     ! has_kubernetes "$KUBERNETES_CACHE/bin" || export FASTKV_KUBERNETES_BIN=${FASTKV_KUBERNETES_BIN:-$KUBERNETES_CACHE/bin}
 }
 
-# Set PYTHON to the first interpreter that is new enough and has pip and venv.
+# Set PYTHON to the first interpreter that is new enough and has pip and venv. The tested version comes before a newer
+# one, for which a dependency may have no wheel.
 find_python() {
     local candidate
-    for candidate in "${PYTHON:-}" python3 python3.14 python3.13 python3.12 python3.11; do
+    for candidate in "${PYTHON:-}" "python$MINIMUM_PYTHON" python3; do
         if [[ -n $candidate ]] && _is_good_python "$candidate"; then
             PYTHON=$(command -v "$candidate")
             return 0
@@ -102,8 +103,12 @@ _has_headers() { "$PYTHON" -c 'import os, sysconfig as s; open(os.path.join(s.ge
 check_prerequisites() {
     [[ $OSTYPE == linux* ]] ||
         die "the fastkv server runs only on Linux. Use Docker (docs/deployment.md), or 'pip install .' for the client"
-    find_python || need "python3 python3-venv python3-dev" "Python $MINIMUM_PYTHON or newer, with pip and venv" false
     need "gcc libc6-dev" "a C compiler" _find_compiler
+    if ! find_python; then
+        local how="Get it with \`uv python install $MINIMUM_PYTHON\` (docs/install.md has other ways), or set PYTHON to its path"
+        [[ ${#_missing_packages[@]} -eq 0 ]] || how+=". A C compiler is missing too: sudo apt-get install gcc libc6-dev"
+        die "missing: Python $MINIMUM_PYTHON, with pip and venv. $how"
+    fi
     require
     need "$(_headers_package)" "Python's headers (Python.h)" _has_headers
     require
@@ -177,7 +182,8 @@ install_fastkv() {
     local extra=${1:-} only=${2:-} packages sources installed='' built='' extras='' installer='' status=0
     # Without bytecode, every process would first compile the sources of everything that it imports.
     unset PYTHONDONTWRITEBYTECODE
-    "$VENV/bin/python" -c '' 2>/dev/null || {
+    # An earlier release may have created .venv with an older Python.
+    _is_good_python "$VENV/bin/python" || {
         check_prerequisites
         say "creating $VENV"
         "$PYTHON" -m venv --without-pip --clear "$VENV"

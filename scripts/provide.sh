@@ -128,7 +128,6 @@ provide_in_cache() {
         etcd | etcdctl | etcdutl) provide_etcd ;;
         helm) provide_program helm kubernetes-helm=4 ;;
         kube-apiserver | kubeadm) provide_kubernetes ;;
-        newest-python) provide_program newest-python python=3.14 python3 ;;
         nginx) provide_nginx ;;
         redis-clients) provide_redis_clients ;;
         redis-server-*) provide_program "$1" "redis-server=${1#redis-server-}" redis-server ;;

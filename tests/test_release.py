@@ -51,12 +51,15 @@ def test_this_checkout_can_be_released_unless_it_is_a_development_version():
     assert (Version(chart["version"]), chart["appVersion"]) == (Version(__version__), __version__)
 
 
-def test_every_supported_python_gets_a_server_wheel():
+def test_the_package_the_scripts_and_the_images_agree_on_the_python_version():
+    version = (ROOT / ".python-version").read_text().strip()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    minors = [name.rpartition(".")[2] for name in project["project"]["classifiers"] if "Python :: 3." in name]
-    assert project["tool"]["cibuildwheel"]["build"] == f"cp3{{{','.join(minors)}}}-manylinux_*"
-    assert project["project"]["requires-python"] == f">=3.{minors[0]}"
-    assert f"newest-python python=3.{minors[-1]} " in (ROOT / "scripts/provide.sh").read_text()
+    assert project["project"]["requires-python"] == f">={version}"
+    assert f"Programming Language :: Python :: {version}" in project["project"]["classifiers"]
+    assert project["tool"]["cibuildwheel"]["build"] == f"cp{version.replace('.', '')}-manylinux_*"
+    assert f"MINIMUM_PYTHON={version} " in (ROOT / "scripts/lib.sh").read_text()
+    files = [ROOT / "Dockerfile", *ROOT.glob(".github/workflows/*.yml")]
+    assert {found for file in files for found in re.findall(r"python:?(3\.\d+)", file.read_text())} == {version}
 
 
 @pytest.mark.long

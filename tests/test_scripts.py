@@ -85,8 +85,8 @@ def test_a_missing_python_or_compiler_is_reported_in_one_line(bare: Path) -> Non
     result = bash("install_fastkv", bare)
     assert result.returncode == 1
     assert result.stderr.count("\n") == 1
-    assert "missing: Python 3.11 or newer, with pip and venv, a C compiler." in result.stderr
-    assert "apt-get install python3 python3-venv python3-dev gcc libc6-dev" in result.stderr
+    assert "missing: Python 3.14, with pip and venv. Get it with `uv python install 3.14`" in result.stderr
+    assert "A C compiler is missing too: sudo apt-get install gcc libc6-dev" in result.stderr
 
 
 def test_an_old_python_is_as_good_as_none(bare: Path) -> None:
@@ -94,14 +94,16 @@ def test_an_old_python_is_as_good_as_none(bare: Path) -> None:
     add(bare, "python3", "exit 1")
     result = bash("install_fastkv", bare)
     assert result.returncode == 1
-    assert "missing: Python 3.11 or newer, with pip and venv." in result.stderr
+    assert "missing: Python 3.14, with pip and venv." in result.stderr
+    assert "compiler" not in result.stderr
 
 
-def test_a_newer_python_under_another_name_is_found(bare: Path) -> None:
-    add(bare, "python3", "exit 1")
-    add(bare, "python3.12", GOOD_PYTHON)
-    assert bash('find_python && echo "$PYTHON"', bare).stdout == f"{bare}/python3.12\n"
-    assert bash('find_python && echo "$PYTHON"', bare, PYTHON="/no/such/python").stdout == f"{bare}/python3.12\n"
+@pytest.mark.parametrize("default", ["exit 1", GOOD_PYTHON], ids=["older", "newer"])
+def test_the_tested_python_is_preferred_to_the_default_one(bare: Path, default: str) -> None:
+    add(bare, "python3", default)
+    add(bare, "python3.14", GOOD_PYTHON)
+    assert bash('find_python && echo "$PYTHON"', bare).stdout == f"{bare}/python3.14\n"
+    assert bash('find_python && echo "$PYTHON"', bare, PYTHON="/no/such/python").stdout == f"{bare}/python3.14\n"
 
 
 def test_missing_headers_are_named_for_that_python(bare: Path) -> None:
@@ -171,6 +173,12 @@ def project(bare: Path) -> Path:
     (project / ".venv/bin").mkdir(parents=True)
     add(project / ".venv/bin", "python", FAKE_VENV_PYTHON)
     return project
+
+
+def test_an_environment_with_an_older_python_is_replaced(bare: Path, project: Path) -> None:
+    add(project / ".venv/bin", "python", f'case "$*" in *version_info*) exit 1 ;; esac{FAKE_VENV_PYTHON}')
+    add(bare, "python3.14", 'case "$*" in "-m venv"*) echo "$*" ;; esac')
+    assert bash("install_fastkv", bare).stdout == f"-m venv --without-pip --clear {project}/.venv\n"
 
 
 def test_only_what_has_changed_is_installed_or_built(bare: Path, project: Path) -> None:

@@ -105,7 +105,7 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: 
                 try:
                     status = child.wait(min(poll_s, left_s) or None)
                 except subprocess.TimeoutExpired:
-                    if _may_be_stopped(child.pid):
+                    if _is_stopped(child.pid):
                         group.send_signal(signal.SIGCONT)      # undo Ctrl-Z: a stopped command would keep the lock
                 else:
                     if terminating:
@@ -113,10 +113,10 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: 
                     return status if status >= 0 else 128 - status, terminating or not left_s
 
 
-def _may_be_stopped(pid: int) -> bool:
-    """Return whether a child is stopped; always True without `os.waitid`, as on macOS before Python 3.13."""
+def _is_stopped(pid: int) -> bool:
+    """Return whether a child is stopped."""
     try:
-        return not hasattr(os, "waitid") or os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG) is not None
+        return os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG) is not None
     except ChildProcessError:
         return False        # it has just exited, and the next wait gets its status
 

@@ -21,7 +21,6 @@ from fastkv.client.fork_safety import close_after_fork
 from fastkv.client.keepalive import Keepalive
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.timer import Timer
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import (
@@ -168,7 +167,7 @@ class Connection(asyncio.BufferedProtocol):
         loop = asyncio.get_running_loop()
         begun, limit_s = loop.time(), settings.connect_timeout_s
         try:
-            async with TimeLimit(begun + limit_s) as limit:
+            async with asyncio.timeout_at(begun + limit_s) as limit:
                 transport, connection = await loop.create_connection(
                     lambda: cls(address, settings, on_lost, on_silent), numeric or address.host, address.port,
                     ssl=context, server_hostname=settings.tls.server_name(address.host) if settings.tls else None,

@@ -14,7 +14,6 @@ from fastkv.client.marshalling import error_from_reply, seconds
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.results import Duration
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transaction import lease_id, ttl_to_ms
 from fastkv.codec import Kind, LeaseOp, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
@@ -76,7 +75,7 @@ class Lease:
         while left_s := self.left:
             self._changed.clear()
             with contextlib.suppress(TimeoutError):
-                async with TimeLimit.after(left_s):
+                async with asyncio.timeout(left_s):
                     await self._changed.wait()
 
     async def __aenter__(self) -> Self:

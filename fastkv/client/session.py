@@ -18,7 +18,6 @@ from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
 from fastkv.client.marshalling import error_from_reply, revision_of
 from fastkv.client.retry import AttemptResult, RetryState
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.codec import OPEN_SESSION, SESSION_ENTRY_BYTES, SESSION_WINDOW, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, OutcomeUnknown, Timeout
@@ -180,7 +179,7 @@ class Sessions:
     @staticmethod
     async def _until(what: Awaitable[object], deadline: float, message: str) -> None:
         try:
-            async with TimeLimit(deadline):
+            async with asyncio.timeout_at(deadline):
                 await what
         except TimeoutError:
             raise Timeout(message) from None

@@ -10,7 +10,6 @@ from typing import Self
 
 from fastkv.client.marshalling import key_bytes, past_revision
 from fastkv.client.results import Change, Text
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.watch_stream import ChangeFeed
 from fastkv.codec import prefix_end
 from fastkv.wire.watches import WatchRequest
@@ -69,7 +68,7 @@ class Watch:
         """Wait up to `timeout` seconds for buffered changes. Return False after a timeout or if the watch is closed."""
         self._register()
         try:
-            async with TimeLimit.after(timeout):
+            async with asyncio.timeout(timeout):
                 return await self.feed.more()
         except TimeoutError:
             return False

@@ -17,7 +17,6 @@ from fastkv.client.connection import Connection, Reply
 from fastkv.client.marshalling import error_from_reply, item_of, revision_of
 from fastkv.client.results import Change, ChangeKind, Item
 from fastkv.client.router import Router
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transport_errors import ConnectionLostError
 from fastkv.codec import Cause, Opcode, Status
 from fastkv.errors import FastKVError, NotDone, ProtocolError, Timeout
@@ -111,7 +110,7 @@ class ChangeFeed:
         if self._task is None:
             self._task = asyncio.create_task(self._follow())
         try:
-            async with TimeLimit(until):
+            async with asyncio.timeout_at(until):
                 while not self._response_count and not self._over:
                     self._wanted.set()
                     self._news.clear()

@@ -15,12 +15,12 @@ COMMAND_PACKAGES = ["click", "yaml", "rich", "cryptography"]
 
 _NOT_ON_MACOS = (
     "os.O_DIRECT os.eventfd os.fdatasync os.pidfd_open os.pipe2 os.posix_fadvise os.posix_fallocate "
-    "os.sched_getaffinity os.waitid select.epoll signal.pidfd_send_signal socket.TCP_KEEPIDLE socket.TCP_USER_TIMEOUT "
+    "os.sched_getaffinity select.epoll signal.pidfd_send_signal socket.TCP_KEEPIDLE socket.TCP_USER_TIMEOUT "
     "time.CLOCK_BOOTTIME"
 )
 _NOT_ON_WINDOWS = (
     "fcntl grp pwd resource termios os.O_CLOEXEC os.O_DIRECTORY os.O_NOCTTY os.fork os.geteuid os.getpgrp "
-    "os.getpriority os.getuid os.killpg os.pread os.preadv os.pwrite os.register_at_fork os.setpriority os.sysconf "
+    "os.waitid os.getpriority os.getuid os.killpg os.pread os.preadv os.pwrite os.register_at_fork os.setpriority os.sysconf "
     "os.tcgetpgrp select.poll signal.SIGCONT signal.SIGHUP signal.SIGKILL signal.SIGPIPE signal.SIGTTOU "
     "signal.SIGUSR1 time.CLOCK_MONOTONIC time.clock_gettime"
 )

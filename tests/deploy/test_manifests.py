@@ -59,7 +59,6 @@ def test_the_image_s_packages_are_pinned_by_hash_and_are_what_the_project_asks_f
     pinned = {canonicalize_name(name): version for name, version in pins}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    assert "async-timeout" in pinned, "redis-py needs it on Debian's Python 3.11.2"
     for asked in [*project["dependencies"], *extras["redis"], *extras["postgres"], *extras["otel"]]:
         requirement = Requirement(asked)
         assert requirement.specifier.contains(pinned[canonicalize_name(requirement.name)]), asked

@@ -1,7 +1,6 @@
 """Packages are built, installed and run outside the checkout, as users do it.
 
-Compiling takes most of the time, so it is done once, without optimisation, and with the newest supported Python. The
-image's build covers the oldest one.
+Compiling takes most of the time, so it is done once, and without optimisation.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return committed_copy(tmp_path_factory.mktemp("source"))
 
 
-def installed(python: str, package: str | Path, directory: Path) -> Path:
+def installed(package: str | Path, directory: Path) -> Path:
     """Install the package into a new environment without a compiler, and return the directory of its commands."""
     directory.mkdir(exist_ok=True)
-    run(python, "-m", "venv", directory / "environment", cwd=directory)
+    run(sys.executable, "-m", "venv", directory / "environment", cwd=directory)
     commands = directory / "environment" / "bin"
     (commands / "git").symlink_to(shutil.which("git"))
     run(commands / "python", "-m", "pip", "install", "--no-compile", package, cwd=directory, PATH=str(commands))
@@ -43,15 +42,13 @@ def check_that_it_serves(commands: Path, source: Path) -> None:
     assert "site-packages" in run(commands / "python", source / "scripts/check_installation.py", cwd=beside, PATH=path)
 
 
-@pytest.mark.needs("newest-python")
 def test_a_wheel_from_the_sdist_passes_auditwheel_and_serves_without_a_compiler(source: Path, tmp_path: Path) -> None:
-    python = os.path.realpath(shutil.which("newest-python"))
-    run(installed(python, "build", tmp_path / "builder") / "python", "-m", "build", cwd=source)
+    run(installed("build", tmp_path / "builder") / "python", "-m", "build", cwd=source)
     (built,) = (source / "dist").glob("*.whl")
     tools = f"{Path(sys.executable).parent}:{os.environ['PATH']}"       # for patchelf
     run(sys.executable, "-m", "auditwheel", "repair", "--wheel-dir", tmp_path, built, cwd=source, PATH=tools)
     (wheel,) = tmp_path.glob("*manylinux*.whl")
-    check_that_it_serves(installed(python, wheel, tmp_path), source)
+    check_that_it_serves(installed(wheel, tmp_path), source)
 
 
 @pytest.mark.sample
@@ -64,7 +61,7 @@ def test_pip_takes_the_client_s_wheel_on_macos_and_windows_but_never_on_linux(so
 
 
 def test_without_a_compiler_the_client_is_installed_from_git(source: Path, cluster: Cluster, tmp_path: Path) -> None:
-    commands = installed(sys.executable, f"git+file://{source}", tmp_path)
+    commands = installed(f"git+file://{source}", tmp_path)
     assert not list(commands.parent.glob("lib/*/site-packages/fastkv/**/*.so"))
     run(commands / "fastkv", "put", "greeting", "hello", cwd=tmp_path, FASTKV_ENDPOINTS=cluster.endpoints)
     script = "import fastkv, sys; print(fastkv.connect(sys.argv[1]).get('greeting').value)"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,14 +14,14 @@ import redis
 from django.core.cache.backends.redis import RedisCache
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY
-from tests.archives import extract
 from tests.framework.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
-DJANGO = "5.2.20"
+DJANGO = "6.1.4"
 SETTINGS = """
 import os
+import shutil
 from test_sqlite import *
 CACHES = {
     "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
@@ -150,7 +151,7 @@ def test_clients_of_node(cluster: Cluster, nodes: list[redis.Redis], modules: Pa
 def test_django_s_own_tests_of_its_cache(cluster: Cluster, tmp_path: Path) -> None:
     download = ["pip", "download", "--no-deps", "--no-binary=:all:", "--no-build-isolation", f"django=={DJANGO}"]
     subprocess.run([sys.executable, "-m", *download], cwd=tmp_path, check=True, capture_output=True, timeout=280)
-    extract(tmp_path / f"django-{DJANGO}.tar.gz", tmp_path)
+    shutil.unpack_archive(tmp_path / f"django-{DJANGO}.tar.gz", tmp_path)
     (tmp_path / "redis_settings.py").write_text(SETTINGS)
     django = tmp_path / f"django-{DJANGO}"
     environment = {

@@ -14,7 +14,6 @@ from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import process_name
 from fastkv.client.results import Duration, Item
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LeaseNotFound, PreconditionFailed, Timeout
 
@@ -89,7 +88,7 @@ class Barrier:
         """Wait until the key is deleted and return that revision, or 0 if the key expired instead."""
         async with self._store.watch(key, after=arrived) as changes:
             try:
-                async with TimeLimit(until_s):
+                async with asyncio.timeout_at(until_s):
                     change = await anext(changes)
             except TimeoutError:
                 withdrawal = Transaction()

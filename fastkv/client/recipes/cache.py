@@ -13,7 +13,6 @@ from fastkv.client.backoff import Backoff
 from fastkv.client.marshalling import key_bytes
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.results import Item, Text
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError, NotDone, OutOfHistory, Timeout
 
@@ -157,7 +156,7 @@ class Cache(View):
             await flags.reach(await kv.put("flags/beta", "on"))
         """
         try:
-            async with TimeLimit.after(timeout):
+            async with asyncio.timeout(timeout):
                 while self.revision < revision:
                     if self.state.failure is not None:
                         raise self.state.failure

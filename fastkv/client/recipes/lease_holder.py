@@ -14,7 +14,6 @@ from fastkv.client.marshalling import seconds
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.results import Change, Duration
-from fastkv.client.time_limit import TimeLimit
 from fastkv.client.watch import Watch
 from fastkv.errors import AnswerLost, LeaseNotFound, LockLost, NotDone, OutcomeUnknown, OutOfHistory, Timeout
 
@@ -49,7 +48,7 @@ class Held(ABC):
         self._ttl_s = seconds(ttl)
         self._wait_s = None if wait is None else seconds(wait)
         self._lease: LeaseKeeper | None = None
-        self._limit: TimeLimit | None = None
+        self._limit: asyncio.Timeout | None = None
 
     @abstractmethod
     async def _acquire_key(self, lease: LeaseKeeper, *, waits: bool) -> Acquired | None:
@@ -92,7 +91,7 @@ class Held(ABC):
         if self._lease is not None:
             raise RuntimeError("already acquired through this object: create one object per holder")
         try:
-            async with TimeLimit.after(self._wait_s or None):
+            async with asyncio.timeout(self._wait_s or None):
                 while True:
                     lease = await LeaseKeeper.grant(self._store, self._ttl_s)
                     try:
@@ -149,7 +148,7 @@ class Held(ABC):
 
     async def __aenter__(self) -> Self:
         await self.begin()
-        limit = TimeLimit(None)
+        limit = asyncio.timeout(None)
         await limit.__aenter__()
         self._limit = limit
         self._update_timeout()

@@ -14,7 +14,6 @@ from __future__ import annotations
 import mmap
 import os
 from pathlib import Path
-from typing import Any
 
 import lmdb
 
@@ -33,8 +32,8 @@ BROKEN_VERSIONS = {
 }
 """Releases of the lmdb package that must not be used, with the reason. pyproject.toml excludes them."""
 
-ENGINE: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.partition(".")[0]) >= 3 else {}
-"""Selects LMDB 0.9 for a new store if the package also has 1.0, whose file format fastkv cannot read."""
+LMDB_0_9 = 0
+"""The `lib_version` of a new store. The package also has LMDB 1.0, whose file format fastkv cannot read."""
 
 
 def check_lmdb_version() -> None:
@@ -63,7 +62,7 @@ def create(store: Path) -> None:
     unfinished = store / "data.tmp"
     unfinished.unlink(missing_ok=True)
     with lmdb.open(
-        str(unfinished), subdir=False, lock=False, map_size=FIRST_MAP_BYTES, max_dbs=NAMED_DATABASES, **ENGINE
+        str(unfinished), subdir=False, lock=False, map_size=FIRST_MAP_BYTES, max_dbs=NAMED_DATABASES, lib_version=LMDB_0_9
     ) as environment:
         for name in DATABASES:
             environment.open_db(name)       # commits and syncs everything so far

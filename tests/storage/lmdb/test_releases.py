@@ -1,4 +1,4 @@
-"""The supported releases of the lmdb package, and the format of a new store, which all of them can read."""
+"""The supported releases of the lmdb package, and the format of a new store."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ PROJECT = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text
 def test_the_requirements_exclude_every_unsupported_release() -> None:
     wanted = next(one for one in map(Requirement, PROJECT["dependencies"]) if one.name == "lmdb")
     assert not any(wanted.specifier.contains(release) for release in BROKEN_VERSIONS)
-    assert all(wanted.specifier.contains(release) for release in ("1.6.2", "2.1.1", "2.3.0", "3.0.0"))
     assert wanted.specifier.contains(lmdb.__version__)
 
 
