@@ -11,13 +11,11 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import NoReturn, Self, TypeVar
+from typing import NoReturn, Self
 
 from fastkv.chaos.local.cluster import Cluster
 from fastkv.chaos.local.node import Node
 from fastkv.chaos.local.polling import eventually
-
-Found = TypeVar("Found")
 
 STOP_TIMEOUT_S = 45.0
 POLL_S = 0.05
@@ -82,7 +80,7 @@ class Servers:
         process.kill()
         process.wait()
 
-    def until(self, ready: Callable[[], Found | None], within_s: float = 60.0, every_s: float = POLL_S) -> Found:
+    def until[Found](self, ready: Callable[[], Found | None], within_s: float = 60.0, every_s: float = POLL_S) -> Found:
         """Poll like `eventually`, but raise ChildProcessError as soon as a server exits."""
 
         def probe() -> Found | None:

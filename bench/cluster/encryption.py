@@ -85,7 +85,8 @@ def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:
     lines = [f"| c64x16 | {' | '.join(head)} |", "|---|" + "---:|" * len(head)]
     for operation, speeds in found.items():
         row = [f"{statistics.median(speeds[kind]):,.0f}" for kind in KINDS]
-        row += [f"{statistics.median(map(truediv, speeds[one], speeds[other])):.2f}" for one, other in RATIOS]
+        ratios = [map(truediv, speeds[one], speeds[other], strict=True) for one, other in RATIOS]
+        row += [f"{statistics.median(each):.2f}" for each in ratios]
         lines.append(f"| {operation} | {' | '.join(row)} |")
     return "\n".join(lines)
 

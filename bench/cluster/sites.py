@@ -48,7 +48,8 @@ def main() -> int:
         results["switch_ms"], failed = uvloop.run(measure_switches(two, "ba" * options.rounds))
         results["promotion_ms"] = [measure_promotion(two, number) for number in range(options.rounds)]
     for what, rounds in costs.items():
-        print(f"{what}: {statistics.median(map(truediv, rounds['two'], rounds['one'])):.2f} of one site's")
+        ratios = map(truediv, rounds["two"], rounds["one"], strict=True)
+        print(f"{what}: {statistics.median(ratios):.2f} of one site's")
     for name in "switch_ms", "promotion_ms":
         print(f"{name}: median {statistics.median(results[name]):.0f}, worst {max(results[name]):.0f}")
     return 1 if failed else 0

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from pytest_benchmark.fixture import BenchmarkFixture
-
-T = TypeVar("T")
-State = TypeVar("State")
 
 ROUND_OPERATIONS = 4096
 """The minimum number of operations per round on fresh state, which makes the cost of the clock negligible."""
@@ -35,14 +32,14 @@ class Measure:
         self._name = name
         self._rows = rows
 
-    def repeat(self, call: Callable[[], T], *, operations: int = 1) -> T:
+    def repeat[T](self, call: Callable[[], T], *, operations: int = 1) -> T:
         """Call repeatedly for as long as pytest-benchmark decides, and return the last result."""
         self._benchmark.extra_info["operations"] = operations
         result: T = self._benchmark(call)
         self._record(operations)
         return result
 
-    def fresh(
+    def fresh[State, T](
         self, call: Callable[[State], T], setup: Callable[[], State], *, operations: int, rounds: int = 50
     ) -> T:
         """Call once per round on a new result of `setup`, which is not timed. Return the last result."""

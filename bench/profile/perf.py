@@ -8,11 +8,9 @@ import subprocess
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from bench.compare.system import BenchmarkError
-
-Result = TypeVar("Result")
 
 COMPONENTS = {
     "kernel": r"\[kernel", "Cython core": r"/_core/", "mypyc modules": r"__mypyc",
@@ -41,7 +39,7 @@ class Call(NamedTuple):
     fd: int
 
 
-def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[], Result]) -> Result:
+def record[Result](events: list[str], pids: Iterable[int], into: Path, work: Callable[[], Result]) -> Result:
     """Call `work` while `perf` records the given processes."""
     command = ["perf", "record", "-q", "-B", "-N", "-D", "-1", "--control", "fd:0,1", "-o", str(into), *events]
     command += ["-p", ",".join(map(str, pids))]

@@ -54,6 +54,11 @@ def with_range(rounds: Sequence[float]) -> str:
     return _spread(median(rounds), min(rounds), max(rounds))
 
 
+def ratio(rounds: Sequence[float], reference: Sequence[float]) -> str:
+    """Format the ratios of the rounds to the reference's, as `with_range` does."""
+    return with_range(list(map(truediv, rounds, reference, strict=True)))
+
+
 def _spread(middle: float, lowest: float, highest: float) -> str:
     return f"{figure(middle)} ({figure(lowest)}–{figure(highest)})"
 
@@ -158,7 +163,7 @@ def _commands(results: Results) -> Rows:
         columns.append({system: [loop for loop, _ in rounds] for system, rounds in results["cpu"][name].items()})
         cells: list[str | float] = [name.upper()]
         for each in columns:
-            cells += median(each["fastkv"]), with_range(list(map(truediv, each["fastkv"], each["valkey"])))
+            cells += median(each["fastkv"]), ratio(each["fastkv"], each["valkey"])
         yield cells
 
 
@@ -168,7 +173,7 @@ def _queues(results: Results) -> Rows:
         for phase in "enqueue", "process":
             rounds = results["queues"][library.lower()]
             ours, theirs = ([each[phase] for each in rounds[system]] for system in ("fastkv", "valkey"))
-            yield f"{library}, {phase}", median(ours), median(theirs), with_range(list(map(truediv, ours, theirs)))
+            yield f"{library}, {phase}", median(ours), median(theirs), ratio(ours, theirs)
 
 
 def _etcd(results: Results) -> Rows:
@@ -197,7 +202,7 @@ def _overhead(results: Results) -> Rows:
     rates = [results["encryption"]["throughput"][operation] for operation in ("put", "get")]
     yield "Share of the rate that remains (range)", "Writes", "Reads"
     for label, on, off in ("Authentication", "authenticated", "peer TLS"), ("With TLS too", "encrypted", "open"):
-        yield label, *(with_range(list(map(truediv, each[on], each[off]))) for each in rates)
+        yield label, *(ratio(each[on], each[off]) for each in rates)
 
 
 def _pauses(results: Results) -> Rows:
@@ -212,7 +217,7 @@ def _sites(results: Results) -> Rows:
     found = results["sites"]
     yield "With a second site", "Median (range)"
     for name, rounds in found["costs"].items():
-        yield f"{name}, relative to one site", with_range(list(map(truediv, rounds["two"], rounds["one"])))
+        yield f"{name}, relative to one site", ratio(rounds["two"], rounds["one"])
     yield "Writes pause for a switch, ms", with_range(found["switch_ms"])
     yield "From the loss of a site until a write, with the command, ms", with_range(found["promotion_ms"])
 

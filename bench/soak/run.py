@@ -7,13 +7,10 @@ import random
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar
 
 from bench.cluster.nodes import Nodes
 from fastkv._core.loadgen.histogram import Histogram
 from fastkv.chaos.local.polling import WaitTimeoutError, until
-
-Reply = TypeVar("Reply")
 
 DRAIN_TIMEOUT_S = 60.0
 POLL_S = 0.1
@@ -45,7 +42,7 @@ class Run:
             yield number
             due_s, number = max(due_s + period_s, self.elapsed_s), number + 1
 
-    async def time_request(self, request: Awaitable[Reply]) -> Reply:
+    async def time_request[Reply](self, request: Awaitable[Reply]) -> Reply:
         """Await a request and record its latency, even if it fails."""
         began = time.perf_counter_ns()
         try:

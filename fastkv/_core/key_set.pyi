@@ -1,7 +1,7 @@
 from collections.abc import Iterable
-from typing import TypeAlias, final
+from typing import final
 
-_Range: TypeAlias = tuple[bytes, bytes] | tuple[bytes, bytes, int]
+type _Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
 
 EVERY_DB: int
 MAX_INLINE_RANGES: int

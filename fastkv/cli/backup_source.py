@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -32,14 +32,12 @@ from fastkv.errors import (
 from fastkv.wire.client import RESERVE_CLIENT_ID
 from fastkv.wire.shards import Ask
 
-T = TypeVar("T")
-
 CONNECT_TIMEOUT_S = 3.0
 BACKUP_TIMEOUT_S = 600.0
 REPORT_TIMEOUT_S = 15.0
 
 
-def fetch_backup(
+def fetch_backup[T](
     endpoints: str, cluster: str, stale: bool, timeout_s: float, receive: Callable[[Download, int], T]
 ) -> T:
     """Call `receive` with a node's backup and its cluster time lag in milliseconds, and return the result.
@@ -98,7 +96,7 @@ def report_backup(endpoints: str, saved: dict[str, Any]) -> None:
         click.echo(f"warning: no node of {saved['cluster']} has recorded this backup: {outcomes[0]}", err=True)
 
 
-def _run(coroutine: Coroutine[Any, Any, T]) -> T:
+def _run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(coroutine)
 

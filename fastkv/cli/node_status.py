@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from fastkv.cli.client_factory import async_client
 from fastkv.cli.local_cluster.readiness import leader_of
@@ -15,7 +15,6 @@ from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.errors import FastKVError, Unavailable
 
-Result = TypeVar("Result")
 Statuses = dict[str, dict[str, Any] | FastKVError]
 """Each address's status, or the error from requesting it."""
 
@@ -39,7 +38,7 @@ def connect_timeout(timeout_s: float) -> float:
     return min(timeout_s, max(MIN_CONNECT_TIMEOUT_S, timeout_s * CONNECT_TIMEOUT_FRACTION))
 
 
-def query_endpoints(
+def query_endpoints[Result](
     endpoints: str, timeout_s: float, query: Callable[[AsyncClient], Awaitable[Result]]
 ) -> dict[str, Result | FastKVError]:
     """Query all endpoints concurrently, and return each result or error in the order of the endpoints."""
@@ -68,7 +67,7 @@ async def connect_all(
         await asyncio.gather(*(client.close() for client in clients))
 
 
-async def _query_all(
+async def _query_all[Result](
     addresses: Sequence[Address], timeout_s: float, query: Callable[[AsyncClient], Awaitable[Result]]
 ) -> dict[str, Result | FastKVError]:
     async def run_query(client: AsyncClient | FastKVError) -> Result | FastKVError:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import click
 
 from fastkv.cli.options import store_in_context
 from fastkv.wire.shard_scope import Scope as Scope
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 _shard_option = click.option(
     "--shard", metavar="NAME", expose_value=False, callback=store_in_context,
@@ -25,7 +23,7 @@ class Declaration(NamedTuple):
     changes: bool
 
 
-def shard_scope(scope: Scope, *, changes: bool = False) -> Callable[[Function], Function]:
+def shard_scope[Function: Callable[..., Any]](scope: Scope, *, changes: bool = False) -> Callable[[Function], Function]:
     """Return the decorator that declares a command's scope. Put it directly above the function.
 
     A command with `Scope.ONE` gets --shard. It finds and names its shard with `shard_choice`.

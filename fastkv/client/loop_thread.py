@@ -11,12 +11,10 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from fastkv.client.loops import new_event_loop
 from fastkv.client.transport_errors import ClientClosed
-
-T = TypeVar("T")
 
 _WAIT_S = 0.2
 """Callers wait in slices. A signal does not interrupt a wait for a lock if it arrives just before it or on another
@@ -24,7 +22,7 @@ thread, and never on Windows.
 """
 
 
-class _LoopCall(Generic[T]):
+class _LoopCall[T]:
     """A coroutine that is created and run on the loop while another thread waits for its outcome."""
 
     def __init__(self, make: Callable[[], Coroutine[Any, Any, T]]) -> None:
@@ -108,7 +106,7 @@ class LoopThread:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(until_stopped())
 
-    def call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def call[T](self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine on the loop and return its result. Raises ClientClosed after `stop`."""
         _reject_green_threads()
         call = _LoopCall(make)

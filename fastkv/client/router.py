@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from fastkv.client.addresses import Address
 from fastkv.client.advertised import shard_addresses
@@ -25,8 +25,6 @@ from fastkv.codec import Consistency, Kind, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, Moved, OutcomeUnknown, ProtocolError
 from fastkv.model.shard_map import Shard, missing_slots, resolve, slot_of
 from fastkv.wire.shards import Ask, Description
-
-T = TypeVar("T")
 
 RETRY_S = 0.02
 _MOVED = int(Status.MOVED)
@@ -166,7 +164,7 @@ class Router:
         self._learn(found.shards)
         return self._routes.get(found.record.first if found.record else "", self.seed)
 
-    async def on_all(self, timeout_s: float | None, action: Callable[[Route], Awaitable[T]]) -> list[T]:
+    async def on_all[T](self, timeout_s: float | None, action: Callable[[Route], Awaitable[T]]) -> list[T]:
         """Run an action on each shard. Repeat that if slots have moved meanwhile, so that it covers each slot."""
         if not self.shards:
             self._learn((await self.seed.describe(timeout_s)).shards)
@@ -192,7 +190,7 @@ class Router:
             await self._search
 
 
-async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
+async def gather_all[T](calls: Iterable[Awaitable[T]]) -> list[T]:
     """Wait until all calls have ended, and then return their results or raise the first error.
 
     OutcomeUnknown comes first, because another error would promise that nothing was done.

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TypeVar
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
@@ -21,8 +20,6 @@ from fastkv.client.results import Item, Text
 from fastkv.codec import Consistency, Opcode, Status, format_page, prefix_end
 from fastkv.errors import ProtocolError, Unavailable
 from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_request
-
-T = TypeVar("T")
 
 PAGE_ITEMS = 1000
 """The number of items requested per page. The server's byte limit may shorten a page."""
@@ -98,7 +95,7 @@ class Scan:
         """Return the fetched page in UTF-8 as `fastkv scan` prints it, without creating items."""
         return self._decode_page(format_page) or b""
 
-    def _decode_page(self, read: Callable[[bytes, int, bool], T]) -> T | None:
+    def _decode_page[T](self, read: Callable[[bytes, int, bool], T]) -> T | None:
         if self._fetched is None:
             return None
         try:

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, Concatenate, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any, Concatenate
 
 
-def signature_from(source: Callable[P, object]) -> Callable[[Callable[..., T]], Callable[P, T]]:
+def signature_from[**P, T](source: Callable[P, object]) -> Callable[[Callable[..., T]], Callable[P, T]]:
     """Return a decorator for a function that forwards its arguments to `source`."""
     return lambda function: _copy_signature(function, source)
 
 
-def init_signature_from(
+def init_signature_from[**P](
     init: Callable[Concatenate[Any, P], None],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
     """Return a decorator for an `__init__` that forwards its arguments to `init`."""

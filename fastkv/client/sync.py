@@ -15,7 +15,7 @@ import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
 from types import TracebackType
-from typing import Any, Self, SupportsIndex, TypeVar
+from typing import Any, Self, SupportsIndex
 
 from fastkv.client.aio import AsyncClient
 from fastkv.client.loop_thread import LoopThread
@@ -27,8 +27,6 @@ from fastkv.client.sync_wrappers import SyncLease, SyncScan, SyncTransaction, Sy
 from fastkv.client.transaction import Transaction, warn_if_empty
 from fastkv.wire.client import LOG_ENTRIES
 from fastkv.wire.watches import Leases
-
-T = TypeVar("T")
 
 
 def _stop_unclosed(thread: LoopThread, client: AsyncClient) -> None:
@@ -71,7 +69,7 @@ class Client(BlockingRecipesMixin):
         if not was_open:
             self.close()
 
-    def _call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _call[T](self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine on the current loop thread, which changes after a fork."""
         return self._thread.call(make)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator
 from types import TracebackType
-from typing import Any, NoReturn, Protocol, Self, TypeVar
+from typing import Any, NoReturn, Protocol, Self
 
 from fastkv.client.leases import Lease
 from fastkv.client.results import Change, Item
@@ -14,13 +14,11 @@ from fastkv.client.transaction import Transaction
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch
 
-T = TypeVar("T")
-
 
 class Call(Protocol):
     """Runs a coroutine on the client's thread and waits for its result."""
 
-    def __call__(self, make: Callable[[], Coroutine[Any, Any, T]], /) -> T: ...
+    def __call__[T](self, make: Callable[[], Coroutine[Any, Any, T]], /) -> T: ...
 
 
 class SyncScan:

@@ -6,7 +6,7 @@ import warnings
 from collections.abc import Callable, Coroutine, Generator
 from operator import index
 from types import TracebackType
-from typing import Any, Generic, Literal, NoReturn, Self, SupportsIndex, TypeVar
+from typing import Any, Literal, NoReturn, Self, SupportsIndex
 
 from fastkv.client.marshalling import item_of, key_bytes, seconds, text_bytes
 from fastkv.client.results import Duration, Item, Text
@@ -26,8 +26,6 @@ from fastkv.wire.transactions import (
     transaction_step,
     write_step,
 )
-
-T = TypeVar("T")
 
 Comparison = Literal["=", "!=", "<", ">"]
 _RELATIONS: dict[str, Relation] = {
@@ -60,7 +58,7 @@ def ttl_to_ms(ttl: Duration) -> int:
     return max(1, round(ttl * 1000))
 
 
-class Deferred(Generic[T]):
+class Deferred[T]:
     """The future result of a transaction step. Read `result` after the commit; do not await it."""
 
     def __init__(self, read: Callable[[StepResult], T]) -> None:
@@ -99,7 +97,7 @@ class Steps:
         self._key = b""     # of any step
         self._done = False
 
-    def _add(self, step: Step, read: Callable[[StepResult], T], key: bytes) -> Deferred[T]:
+    def _add[T](self, step: Step, read: Callable[[StepResult], T], key: bytes) -> Deferred[T]:
         if self._done:
             raise RuntimeError("this transaction is already committed: create a new one")
         deferred = Deferred(read)
@@ -108,7 +106,7 @@ class Steps:
         self._deferred.append(deferred)
         return deferred
 
-    def _write(
+    def _write[T](
         self,
         opcode: int,
         key: Text,

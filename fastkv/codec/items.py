@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from fastkv.codec.record import RECORD_HEADER, TTL_FLAG
-
-_Item = TypeVar("_Item")
 
 VERSION_BITS = 56
 """The rest of a record's version field is the key's type."""
@@ -41,13 +38,13 @@ def row_offsets(page: bytes, start: int) -> tuple[int, int, int] | None:
     return (key_at, key_at + key_bytes, end) if end <= len(page) else None
 
 
-class ItemFactory(Generic[_Item]):
+class ItemFactory[Item]:
     """Creates items of one class, which has the constructor of `Item`."""
 
-    def __init__(self, item_class: Callable[..., _Item]) -> None:
+    def __init__(self, item_class: Callable[..., Item]) -> None:
         self._item_class = item_class
 
-    def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> _Item:
+    def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> Item:
         """Create an item from the fields of a record."""
         lease_id, deadline_ms = (0, lease ^ TTL_FLAG) if lease & TTL_FLAG else (lease, 0)
         key_type, version = divmod(version, 1 << VERSION_BITS)
@@ -55,17 +52,17 @@ class ItemFactory(Generic[_Item]):
         value = value if name in TYPES_WITH_VALUES else None
         return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms, type=name)
 
-    def from_record(self, key: bytes, record: bytes) -> _Item:
+    def from_record(self, key: bytes, record: bytes) -> Item:
         """Decode the record of a key. Raises ValueError if the record is too short."""
         if len(record) < RECORD_HEADER.size:
             raise ValueError(f"record must be at least {RECORD_HEADER.size} bytes, got {len(record)}")
         return self.make(key, record[RECORD_HEADER.size :], *RECORD_HEADER.unpack_from(record))
 
-    def from_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[_Item]]:
+    def from_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[Item]]:
         """Decode a SCAN response into its revision, cursor and items. Raises ValueError if it is invalid."""
         revision, count, start = page_header(body)
         cursor = body[PAGE.size : start]
-        items: list[_Item] = []
+        items: list[Item] = []
         for number in range(1, count + 1):
             offsets = row_offsets(body, start)
             if offsets is None:

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import field
-from typing import TypeVar
 
 from fastkv.config.parsers import Rule, read_path
 
 OFF = "off"
 """The value of a path setting that is disabled."""
 
-_T = TypeVar("_T")
 
-
-def setting(default: _T, rule: Rule) -> _T:
+def setting[T](default: T, rule: Rule) -> T:
     """Declare a setting that can appear in the configuration file."""
     return field(default=default, metadata={"rule": rule})
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import OrderedDict
 from collections.abc import Callable, Generator
-from typing import TypeVar
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.internal_key import internal_range
@@ -26,8 +25,7 @@ from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.disk_reads import DiskReader
 from fastkv.kv.store import Store
 
-T = TypeVar("T")
-Steps = Generator[Span | RangeView | None, None, T]
+type Steps[T] = Generator[Span | RangeView | None, None, T]
 
 CHUNK_KEYS = 2000
 CHUNK_BYTES = 256 << 10

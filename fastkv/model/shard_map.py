@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from functools import cached_property
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from fastkv.model.sites import DEFAULT_SITE
 from fastkv.support.invariant_violation import InvariantViolation
@@ -20,8 +20,6 @@ from fastkv.support.invariant_violation import InvariantViolation
 SLOT_COUNT = 16384
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 MAX_SHARDS = 32
-
-T = TypeVar("T")
 
 
 def _tag_of(key: bytes) -> bytes:
@@ -76,7 +74,7 @@ def upper_half(slots: int) -> int:
     return slots & -(1 << numbers[(len(numbers) + 1) // 2]) if len(numbers) > 1 else 0
 
 
-def field(fields: object, name: str, kind: type[T], default: T | None = None) -> T:
+def field[T](fields: object, name: str, kind: type[T], default: T | None = None) -> T:
     """Return a field of a JSON object. Raise ValueError if it has another type, or is missing and has no default."""
     if default is not None and isinstance(fields, dict) and name not in fields:
         return default

@@ -12,9 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 STAGGER_S = 0.25
 
@@ -27,7 +25,7 @@ class AllFailed(Exception):
         self.errors = errors
 
 
-async def race(
+async def race[T](
     attempts: Iterable[Callable[[], Coroutine[Any, Any, T]]],
     discard: Callable[[T], object],
     *,
@@ -59,6 +57,6 @@ async def race(
                 task.add_done_callback(lambda task: _discard_result(task, discard))
 
 
-def _discard_result(task: asyncio.Task[T], discard: Callable[[T], object]) -> None:
+def _discard_result[T](task: asyncio.Task[T], discard: Callable[[T], object]) -> None:
     if not task.cancelled() and task.exception() is None:
         discard(task.result())

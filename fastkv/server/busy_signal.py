@@ -12,7 +12,6 @@ import ssl
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge
@@ -24,8 +23,6 @@ from fastkv.server.dialer import TIMEOUT_S
 from fastkv.wire.peer import encode_message
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 BUSY_FRAME = encode_message(Message(BUSY, "", "", 0))
 STOCK_FRAMES = 1024
@@ -130,7 +127,7 @@ class _TlsStream(_Stream):
             return received
         raise ConnectionResetError("the peer closed the connection")
 
-    def _complete(self, operation: Callable[[], T]) -> T:
+    def _complete[T](self, operation: Callable[[], T]) -> T:
         while True:
             try:
                 return operation()

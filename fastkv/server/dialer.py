@@ -13,7 +13,7 @@ import socket
 import ssl
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Generic, Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 from fastkv.net.certificates import PEER_SERVER_NAME, describe_tls_error
 from fastkv.net.happy_eyeballs import AllFailed, race
@@ -38,8 +38,6 @@ class Link(Protocol):
         """Close the connection immediately."""
 
 
-L = TypeVar("L", bound=Link)
-
 
 class Dialer:
     """Opens peer links, with TLS if `encryption` is given."""
@@ -48,7 +46,7 @@ class Dialer:
         self._names = names or Resolver()
         self._encryption = encryption
 
-    async def connect(self, addresses: Sequence[str], factory: Callable[[str], L]) -> L:
+    async def connect[L: Link](self, addresses: Sequence[str], factory: Callable[[str], L]) -> L:
         """Return a link to the first address that accepts a HELLO. Attempts start in list order.
 
         `factory(address)` creates the link. If connections succeed but no HELLO is accepted, return the last rejected
@@ -71,7 +69,7 @@ class Dialer:
             return handshakes.refused
 
 
-class _Handshakes(Generic[L]):
+class _Handshakes[L: Link]:
     """Serializes the HELLOs of one attempt to connect to a peer."""
 
     def __init__(self, factory: Callable[[str], L], encryption: NodeTls | None) -> None:

@@ -16,7 +16,6 @@ import struct
 import threading
 from collections import OrderedDict
 from collections.abc import Mapping
-from typing import TypeVar
 
 from opentelemetry.context import Context
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
@@ -48,7 +47,6 @@ _NO_FAULT = frozenset(
 )
 """The response codes that do not mark a span as failed: successes and client errors."""
 
-T = TypeVar("T")
 _PROPAGATOR = TraceContextTextMapPropagator()
 
 
@@ -202,7 +200,7 @@ def _finish(span: Span, code: str) -> None:
     span.end()
 
 
-def _remember(known: OrderedDict[tuple[str, int], T], key: tuple[str, int], value: T) -> None:
+def _remember[T](known: OrderedDict[tuple[str, int], T], key: tuple[str, int], value: T) -> None:
     known[key] = value
     if len(known) > BATCHES_LIMIT:
         known.popitem(last=False)

@@ -18,7 +18,7 @@ from base64 import b64decode
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
@@ -35,8 +35,6 @@ from fastkv.service.upgrade import legacy_logins
 from fastkv.wire.credentials import SEPARATORS
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 AuthCallback = Callable[[Caller | None, str], None]
 """Receives (caller, "") on success, or (None, reason) on failure."""
@@ -461,7 +459,7 @@ class Authenticator:
         else:
             self._on_thread(partial(read_first_line, path)).add_done_callback(read)
 
-    def _on_thread(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def _on_thread[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         self._pool = self._pool or ThreadPoolExecutor(1, "passwords")
         return asyncio.get_running_loop().run_in_executor(self._pool, work)
 

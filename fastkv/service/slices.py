@@ -11,9 +11,6 @@ import threading
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 ITERATION_S = 0.005
 """The budget of an iteration."""
@@ -65,7 +62,7 @@ async def pause() -> None:
         await asyncio.sleep(0)
 
 
-async def in_chunks(items: Sequence[T], size: int = SMALL_STEPS) -> AsyncIterator[Sequence[T]]:
+async def in_chunks[T](items: Sequence[T], size: int = SMALL_STEPS) -> AsyncIterator[Sequence[T]]:
     """Yield consecutive parts of `items`, and pause between them."""
     for start in range(0, len(items), size):
         if start:
@@ -81,7 +78,7 @@ def run_in_slices(work: Iterator[None], first_steps: int = SMALL_STEPS) -> None:
             return
 
 
-def release_in_slices(items: list[T]) -> None:
+def release_in_slices[T](items: list[T]) -> None:
     """Shorten a long list that is no longer needed. Freeing all its items at once could not pause."""
 
     def work() -> Iterator[None]:
@@ -93,7 +90,7 @@ def release_in_slices(items: list[T]) -> None:
         run_in_slices(work(), 1)
 
 
-def map_in_chunks(
+def map_in_chunks[T](
     items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]
 ) -> None:
     """Call `encode` on each chunk of `items`, then `done` with the results. A single chunk is handled immediately."""

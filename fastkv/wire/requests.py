@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from fastkv.codec import TXN_ETCD_RULES, CommandFlag, Consistency, LeaseOp, Opcode
 from fastkv.wire import transactions
@@ -20,8 +19,7 @@ from fastkv.wire.transactions import LONGEST_TTL_MS as LONGEST_TTL_MS
 from fastkv.wire.transactions import Compare as Compare
 from fastkv.wire.watches import ALL_CAUSES
 
-T = TypeVar("T")
-Incremental = Generator[None, None, T]
+type Incremental[T] = Generator[None, None, T]
 """Work that yields after each small step, so that a server can spread it over event-loop iterations."""
 
 MAX_LEASE_ID = TTL_FLAG - 1
@@ -185,7 +183,7 @@ LeaseWrite = GrantLease | KeepLeaseAlive | RevokeLease
 Step = Get | Range | Write | Txn
 
 
-def complete(work: Incremental[T]) -> T:
+def complete[T](work: Incremental[T]) -> T:
     """Run incremental work without pausing, and return its result."""
     try:
         while True:

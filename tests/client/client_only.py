@@ -20,8 +20,8 @@ _NOT_ON_MACOS = (
 )
 _NOT_ON_WINDOWS = (
     "fcntl grp pwd resource termios os.O_CLOEXEC os.O_DIRECTORY os.O_NOCTTY os.fork os.geteuid os.getpgrp "
-    "os.waitid os.getpriority os.getuid os.killpg os.pread os.preadv os.pwrite os.register_at_fork os.setpriority os.sysconf "
-    "os.tcgetpgrp select.poll signal.SIGCONT signal.SIGHUP signal.SIGKILL signal.SIGPIPE signal.SIGTTOU "
+    "os.getpriority os.getuid os.killpg os.pread os.preadv os.pwrite os.register_at_fork os.setpriority os.sysconf "
+    "os.tcgetpgrp os.waitid select.poll signal.SIGCONT signal.SIGHUP signal.SIGKILL signal.SIGPIPE signal.SIGTTOU "
     "signal.SIGUSR1 time.CLOCK_MONOTONIC time.clock_gettime"
 )
 MISSING = {"darwin": _NOT_ON_MACOS.split(), "win32": f"{_NOT_ON_MACOS} {_NOT_ON_WINDOWS}".split()}

@@ -7,11 +7,9 @@ import heapq
 import itertools
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from fastkv.chaos.local import polling
-
-T = TypeVar("T")
 
 LATENESS_S = 1e-6
 """Timers fire slightly late, as real ones do; otherwise rounding could re-arm a timer for the same instant forever."""
@@ -75,7 +73,7 @@ class Clock:
             await self._next_timer()
         self._now = end
 
-    async def run_out(self, operation: Awaitable[T], *, after: Awaitable[object] | None = None) -> T:
+    async def run_out[T](self, operation: Awaitable[T], *, after: Awaitable[object] | None = None) -> T:
         """Start `operation`, wait for `after`, then fire timers until the operation ends. Returns its result."""
         task = asyncio.ensure_future(operation)
         if after is not None:

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 import uvloop
@@ -31,7 +31,6 @@ from fastkv.server.runtime import EXIT_BROKEN, Runtime
 from fastkv.storage.directory import DataDirectory
 from tests.framework.cluster import Cluster, Node
 
-Result = TypeVar("Result")
 TIMEOUT_S = 60
 
 
@@ -177,11 +176,11 @@ class InProcessNode(Node):
     def running(self) -> bool:
         return self._exited is not None and not self._exited.done()
 
-    def wait(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+    def wait[Result](self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         """Run a coroutine on the node's loop from another thread, and return its result."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(2 * TIMEOUT_S)
 
-    def call(self, function: Callable[[], Result]) -> Result:
+    def call[Result](self, function: Callable[[], Result]) -> Result:
         """Run a function on the node's loop, and return its result."""
 
         async def run() -> Result:

@@ -1,9 +1,8 @@
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from fastkv._core.key_set import KeySet
 
-_Range: TypeAlias = tuple[bytes, bytes] | tuple[bytes, bytes, int]
+type _Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
 
 class Grants:
     @property

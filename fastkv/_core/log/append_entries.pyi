@@ -1,5 +1,5 @@
 from collections.abc import Iterable
-from typing import Protocol, Self, TypeVar
+from typing import Protocol, Self
 
 from fastkv._core.log.entry import EntryBatch
 
@@ -9,8 +9,6 @@ class _Segment(Protocol):
     first_index: int
     batch: EntryBatch
     def slice(self, first: int, last: int) -> Self: ...
-
-_S = TypeVar("_S", bound=_Segment)
 
 def encode_append(
     term: int,
@@ -22,4 +20,4 @@ def encode_append(
     batches: list[tuple[int, EntryBatch]],
 ) -> bytes: ...
 def parse_append(body: bytes) -> tuple[int, int, int, int, int, int, list[tuple[int, EntryBatch]]]: ...
-def fill(segments: Iterable[_S], first_index: int, max_bytes: int, max_entries: int) -> list[_S]: ...
+def fill[S: _Segment](segments: Iterable[S], first_index: int, max_bytes: int, max_entries: int) -> list[S]: ...

@@ -10,7 +10,7 @@ import logging
 import secrets
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code, Handler
@@ -21,7 +21,6 @@ from fastkv.service.results import Failure
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 Submit = Callable[..., None]
 """A method of `KeyValueService` with its caller and request bound."""
 
@@ -47,7 +46,7 @@ class CallError(Exception):
         self.error = error
 
 
-def checked(result: T | Failure) -> T:
+def checked[T](result: T | Failure) -> T:
     """Return a result, or raise CallError for a failure."""
     if isinstance(result, Failure):
         raise CallError(errors.error_of(result.status, result.message))
@@ -59,7 +58,7 @@ def has_status(result: object, status: int) -> bool:
     return isinstance(result, Failure) and result.status == status
 
 
-def resolve(future: asyncio.Future[T], result: T) -> None:
+def resolve[T](future: asyncio.Future[T], result: T) -> None:
     """Set a future's result, unless it has one or was cancelled."""
     if not future.done():
         future.set_result(result)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from fastkv.api.http.request import Context, Request
 from fastkv.errors import FastKVError
@@ -11,8 +10,6 @@ from fastkv.model.shard_map import slot_of_range
 from fastkv.net.peer_address import format_address
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.trial import Finding, describe_client
-
-T = TypeVar("T")
 
 
 def identity_of(request: Request) -> Identity:
@@ -31,7 +28,7 @@ def note_range(context: Context, request: Request, finding: Finding, start: byte
         trial.note(Finding.HTTP_KEY, f"{request.method.decode()} {request.path.decode()} {client}")
 
 
-def spawn(
+def spawn[T](
     context: Context, request: Request, work: Awaitable[T], finish: Callable[[Request, T | FastKVError], None]
 ) -> None:
     """Await `work` in the background, and pass its result or its error to `finish`."""

@@ -6,7 +6,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote
 
 from fastkv._core.frontend.rate_limit import RateLimiter
@@ -46,7 +46,6 @@ LONG_OPS = frozenset({"usage", "tree", "tree_delete", "defrag"})
 FORWARD_OP = "forward"
 """The operation label of a request that this node has forwarded. The other shard counts it under its own label."""
 
-T = TypeVar("T")
 RunCommand = Callable[[Guest, list[bytes]], Awaitable[bytes]]
 """Executes a Redis command, and returns its reply."""
 
@@ -271,7 +270,7 @@ class Request:
 
     # -- results from the node -----------------------------------------------------------------------------------------
 
-    def callback(self, finish: Callable[[Request, T], None]) -> Callable[[T], None]:
+    def callback[T](self, finish: Callable[[Request, T], None]) -> Callable[[T], None]:
         """Return a callback that passes the service's result to `finish`. An exception fails only this request."""
         delivered = False
 

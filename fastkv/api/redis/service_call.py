@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.errors import error_for_status
@@ -12,10 +11,8 @@ from fastkv.api.redis.replies import CommandError, EncodedReply
 from fastkv.service.command_request import CommandReply
 from fastkv.service.results import Failure
 
-T = TypeVar("T")
 
-
-async def call_service(begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
+async def call_service[T](begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
     """Start a request by calling `begin(done)`, and return its result.
 
     Raise CommandError if it fails. Nothing was done then, unless the error is UNCERTAIN.
@@ -45,7 +42,7 @@ def engine_error(reply: CommandReply) -> CommandError:
     return CommandError(reply.payload[1:-2].decode(errors="surrogateescape"), Status(reply.status).name)
 
 
-async def try_service(begin: Callable[[Callable[[T | Failure], None]], None], expected: Status) -> T | None:
+async def try_service[T](begin: Callable[[Callable[[T | Failure], None]], None], expected: Status) -> T | None:
     """Call the service as `call_service` does, but return None if the request fails with the `expected` status."""
     try:
         return await call_service(begin)

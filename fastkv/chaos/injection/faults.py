@@ -12,7 +12,7 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from fastkv.chaos.injection.network import DELAY, HALF_OPEN, LOSS
 from fastkv.chaos.injection.proxy import BLOCKED, CLIENT, Rule
@@ -21,7 +21,6 @@ from fastkv.chaos.run_cluster import SITE_DELAY_S, RunCluster
 FLAP_S = 0.25
 STATUS_S = 0.7
 """Longer than the interval at which nodes broadcast their status."""
-T = TypeVar("T")
 
 
 class FaultStep(NamedTuple):
@@ -36,7 +35,7 @@ class FaultStep(NamedTuple):
     """`first` and `second` are random numbers from 0 to 1 that select the target and the intensity."""
 
 
-def pick(among: Sequence[T], number: float) -> T:
+def pick[T](among: Sequence[T], number: float) -> T:
     """Return the item at a relative position from 0 to 1."""
     return among[min(int(number * len(among)), len(among) - 1)]
 

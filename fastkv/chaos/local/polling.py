@@ -6,9 +6,8 @@ import asyncio
 import inspect
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
-Result = TypeVar("Result")
 PATIENCE_S = 60.0
 """The default time limit. It only detects hangs, so it allows for a very busy machine."""
 
@@ -17,7 +16,7 @@ class WaitTimeoutError(AssertionError):
     """A condition did not hold in time. Unlike TimeoutError, this passes the handlers of failed requests."""
 
 
-def eventually(
+def eventually[Result](
     probe: Callable[[], Result | None],
     *,
     within_s: float = PATIENCE_S,

@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from fastkv.cli.client_factory import async_client
 from fastkv.cli.node_status import canonical_address
@@ -21,8 +21,6 @@ from fastkv.codec import Opcode, Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported, WrongCluster
 from fastkv.model.shard_map import Endpoints, Shard, resolve
 from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, encode_claim
-
-T = TypeVar("T")
 
 SHARED_ADDRESS = "advertise an address for each node, or run this command on the nodes' network"
 _DESCRIBE = bytes([Ask.DESCRIPTION])
@@ -170,7 +168,7 @@ class Clusters:
         request = bytes([Ask.NODE]) + (b"" if login_at is None else encode_claim("", login_at))
         return await self._ask_nodes(cluster, request, NodeReport.decode)
 
-    async def _ask_nodes(
+    async def _ask_nodes[T](
         self, cluster: Shard, request: bytes, decode: Callable[[bytes], T]
     ) -> dict[str, T | FastKVError]:
         async def ask(node: Endpoints) -> tuple[str, T | FastKVError]:
@@ -187,7 +185,9 @@ class Clusters:
         await self.locate(cluster)
         return dict(await asyncio.gather(*map(ask, cluster.nodes)))
 
-    async def _ask_node(self, address: str, name: str, request: bytes, decode: Callable[[bytes], T]) -> tuple[str, T]:
+    async def _ask_node[T](
+        self, address: str, name: str, request: bytes, decode: Callable[[bytes], T]
+    ) -> tuple[str, T]:
         """Send a SHARD request once, and return the node's ID and answer. A client would retry a node that is down."""
         unconnected = self.connect(address, cluster=name)
         settings = replace(unconnected._cluster._settings, connect_timeout_s=self.timeout_s)

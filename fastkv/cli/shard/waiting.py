@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown
 
-T = TypeVar("T")
 Report = Callable[[str], None]
 """Prints progress and warnings."""
 
@@ -24,7 +22,7 @@ class Unconfirmed(OutcomeUnknown):
     """A step has made its change, and waits for the result."""
 
 
-async def until_done(step: Callable[[], Awaitable[T]], wait_s: float, report: Report) -> T:
+async def until_done[T](step: Callable[[], Awaitable[T]], wait_s: float, report: Report) -> T:
     """Repeat a step through failovers, and report the reason every few seconds.
 
     After `wait_s`, raise OutcomeUnknown if the step may yet take effect, and ChangeRefused otherwise.

@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -19,10 +19,9 @@ from fastkv.cli.site.survey import Cluster, Report, find_clusters, newest, sites
 from fastkv.cli.site.switch import switch
 
 SPLIT_STATES = ("splitting", "released")
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
-def _wait_option(default_s: float, text: str) -> Callable[[Function], Function]:
+def _wait_option[Function: Callable[..., Any]](default_s: float, text: str) -> Callable[[Function], Function]:
     return click.option(
         "--wait", "wait_s", type=Seconds(min=0.1), default=default_s, show_default=True, metavar="SECONDS", help=text
     )

@@ -6,7 +6,7 @@ import contextlib
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from types import TracebackType
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from fastkv.client.aio import AsyncClient
 from fastkv.client.recipes.barrier import Barrier
@@ -18,10 +18,6 @@ from fastkv.client.recipes.queue import Job, Queue
 from fastkv.client.results import Duration, Item, Text
 from fastkv.client.transport_errors import ClientClosed
 
-T = TypeVar("T")
-H = TypeVar("H", bound=Held)
-
-
 CLEANUP_TIMEOUT_S = 2.0
 """How long Ctrl-C waits for the client to leave the wait queue. After that, its entry expires with its lease."""
 
@@ -29,7 +25,7 @@ CLEANUP_TIMEOUT_S = 2.0
 class Runner(Protocol):
     """A thread with an event loop."""
 
-    def call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def call[T](self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine on that thread and return its result."""
 
 
@@ -43,7 +39,7 @@ class Host(Protocol):
     def _thread(self) -> Runner: ...
 
 
-def _wait_in_queue(host: Host, wait: Callable[[], Coroutine[Any, Any, T]]) -> T:
+def _wait_in_queue[T](host: Host, wait: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Run `wait` on the client's thread. After Ctrl-C, let it leave the queue, so that no other client is delayed."""
     settled = threading.Event()
 
@@ -60,7 +56,7 @@ def _wait_in_queue(host: Host, wait: Callable[[], Coroutine[Any, Any, T]]) -> T:
         raise
 
 
-class Blocking(Generic[H]):
+class Blocking[H: Held]:
     """A lock, leadership term or queue item, held in a `with` block or between `acquire` and `release`.
 
     The block is not interrupted if ownership is lost. Instead, `check` and leaving the block raise LockLost.
@@ -152,7 +148,7 @@ class BlockingElection:
             for leader in election.observe():
                 print(leader.text)
         """
-        leaders: AsyncGenerator[Item, None] = self._election.observe()
+        leaders: AsyncGenerator[Item] = self._election.observe()
 
         async def following() -> Item | None:
             return await anext(leaders, None)

@@ -55,7 +55,7 @@ class Election:
         item: Item = (await self._store.commit(question)).results[0]
         return item
 
-    async def observe(self) -> AsyncGenerator[Item, None]:
+    async def observe(self) -> AsyncGenerator[Item]:
         """Yield the current leader, and then the leader after each change, indefinitely.
 
         Yields:

@@ -91,7 +91,7 @@ def _is_valid(kind: str, row: Row) -> bool:
     if row[:1] == (b"entry",):
         return len(row) >= 4 and len(row) % 2 == 0 and ID.fullmatch(row[1]) is not None
     patterns = STREAM_ROWS.get(row[0], ()) if row else ()
-    return len(row) == len(patterns) + 1 > 1 and all(map(re.fullmatch, patterns, row[1:]))
+    return len(row) == len(patterns) + 1 > 1 and all(map(re.fullmatch, patterns, row[1:], strict=True))
 
 
 def _is_score(text: bytes) -> bool:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
@@ -21,8 +21,6 @@ from fastkv.import_export.redis.sync_stream import SyncStream
 from fastkv.model.shard_map import Shard
 from fastkv.wire.credentials import auth_arguments
 from fastkv.wire.resp import Argument, Command, ReplyError, RespReader, encode_command
-
-T = TypeVar("T")
 
 ANY_SHARD = Shard("")
 THREADS = 16
@@ -190,7 +188,7 @@ class RespClient:
         self._find_members()
         return self._shards
 
-    def run(
+    def run[T](
         self, db: int, task: Callable[[Connection], T], *, writes: bool = False, what: str = "a collection",
         slot: int | None = None,
     ) -> T:  # fmt: skip

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
@@ -20,8 +20,6 @@ from fastkv.wire.client import decode_write_result, encode_scan_request
 from fastkv.wire.http import HttpPart, HttpRequest
 from fastkv.wire.requests import Delete, DeleteRange, Range, encode_write, scan_request
 from fastkv.wire.shards import Ask, Description
-
-T = TypeVar("T")
 
 IdempotencyKey = tuple[int, int]
 _KINDS: dict[int, int] = {Opcode.DELETE: Kind.ENTRY_DELETE, Opcode.DELETE_RANGE: Kind.ENTRY_DELETE_RANGE}
@@ -74,7 +72,7 @@ def _error_of(status: int, message: bytes) -> FastKVError:
     return error_for(status, message.decode(errors="replace"))
 
 
-async def _call(begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
+async def _call[T](begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
     result = await result_of(begin)
     if isinstance(result, Failure):
         raise _error_of(result.status, result.message)

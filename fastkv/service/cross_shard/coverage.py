@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from fastkv.errors import CursorExpired, FastKVError, Moved, NoSlots, Unavailable, WrongCluster
 from fastkv.model.shard_map import ALL_SLOTS, Shard, format_slots, resolve
@@ -17,12 +17,10 @@ from fastkv.service.cross_shard.access import Access
 from fastkv.service.shards.service import ShardService
 from fastkv.wire.shards import ACTIVE, RESTORED, STANDBY, UNSHARDED, Description
 
-T = TypeVar("T")
-
 RETRY_S = 0.05
 
 
-class Action(Protocol[T]):
+class Action[T](Protocol):
     """What to do on each shard."""
 
     def run(self, access: Access) -> Awaitable[T]:
@@ -32,7 +30,7 @@ class Action(Protocol[T]):
         """Take the result of `run`, which is complete for these slots. No slot is passed twice."""
 
 
-class Coverage(Generic[T]):
+class Coverage[T]:
     """One action's progress through the slots. `turn` is held from `run` to `accept`, to limit memory."""
 
     def __init__(

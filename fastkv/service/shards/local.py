@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from xxhash import xxh3_64_hexdigest
 
@@ -21,10 +20,8 @@ from fastkv.node import Node
 from fastkv.support.invariants import InvariantViolation, require
 from fastkv.wire.shards import ACTIVE, RESTORED, RETRY, STANDBY, UNSHARDED
 
-T = TypeVar("T")
 
-
-def result_of(begin: Callable[[Callable[[T], None]], None]) -> asyncio.Future[T]:
+def result_of[T](begin: Callable[[Callable[[T], None]], None]) -> asyncio.Future[T]:
     """Call `begin(done)`, and return a future of what `done` receives."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
     begin(lambda result: None if future.done() else future.set_result(result))

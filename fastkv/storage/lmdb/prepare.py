@@ -62,7 +62,12 @@ def create(store: Path) -> None:
     unfinished = store / "data.tmp"
     unfinished.unlink(missing_ok=True)
     with lmdb.open(
-        str(unfinished), subdir=False, lock=False, map_size=FIRST_MAP_BYTES, max_dbs=NAMED_DATABASES, lib_version=LMDB_0_9
+        str(unfinished),
+        subdir=False,
+        lock=False,
+        map_size=FIRST_MAP_BYTES,
+        max_dbs=NAMED_DATABASES,
+        lib_version=LMDB_0_9,
     ) as environment:
         for name in DATABASES:
             environment.open_db(name)       # commits and syncs everything so far

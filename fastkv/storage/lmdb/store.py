@@ -410,7 +410,7 @@ class LmdbStore:
         self._renew_reader()
         self._meta = meta
 
-    def _all_keys(self, start: bytes = b"") -> Generator[tuple[bytes, bytes], None, None]:
+    def _all_keys(self, start: bytes = b"") -> Generator[tuple[bytes, bytes]]:
         with self._environment.begin() as transaction:
             yield from read_keys(transaction, self.data, self._extended, start, b"", reverse=False)
 

@@ -203,7 +203,7 @@ class Reader:
     def _rename_all(self, reply: Value, previous: object = None) -> Value:
         if isinstance(reply.content, list):
             preceding = [None, *(each.content for each in reply.content)]
-            return Value(reply.kind, list(map(self._rename_all, reply.content, preceding)))
+            return Value(reply.kind, list(map(self._rename_all, reply.content, preceding, strict=False)))
         if previous in (HOST, "port"):
             return Value(reply.kind, self._names.get(reply.content, reply.content))
         return Value(reply.kind, self._rename(reply.content))

@@ -9,15 +9,13 @@ from contextlib import suppress
 from enum import Enum
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.framework.clients import ANONYMOUS, Login
 from tests.framework.cluster import Node, eventually
 from tests.shards.operator.machines import Machines, Result
 from tests.shards.operator.model import KEYS, SLOTS, Account, Model, keys_in, slots_in
 from tests.shards.operator.probes import NoAnswerError, Probe, probing
-
-T = TypeVar("T")
 
 SETTLED = ("serving", "sweeping")
 """The states of a shard without an open split."""
@@ -70,7 +68,7 @@ class Checks:
             if name not in self._model.lost | self._model.copies:
                 yield from ((name, node) for node in cluster if node.listens())
 
-    def ask(self, name: str, question: Callable[[Probe], T]) -> list[T]:
+    def ask[T](self, name: str, question: Callable[[Probe], T]) -> list[T]:
         """Return the answer of each of a cluster's nodes, and wait through an election. The nodes must be running."""
 
         def ask_node(node: Node) -> list[T]:

@@ -1,15 +1,13 @@
 import asyncio
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Any, Protocol, TypeVar, final, type_check_only
+from typing import Any, Protocol, final, type_check_only
 
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.connection.dispatcher import Dispatcher
 from fastkv._core.redis.requests import CommandBatch
-
-_Subscriber = TypeVar("_Subscriber")
 
 QUIET_S: float
 
@@ -91,4 +89,6 @@ class RedisConnection(Dispatcher, asyncio.BufferedProtocol):
     def close(self) -> None: ...
     def abort(self) -> None: ...
 
-def fan_out(connections: dict[_Subscriber, Any], fields: tuple[bytes, ...], limit_bytes: int) -> list[_Subscriber]: ...
+def fan_out[Subscriber](
+    connections: dict[Subscriber, Any], fields: tuple[bytes, ...], limit_bytes: int
+) -> list[Subscriber]: ...

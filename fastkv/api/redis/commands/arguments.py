@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Container, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.session import Session
 from fastkv.service.slices import in_chunks
-
-T = TypeVar("T")
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 
@@ -30,7 +28,7 @@ def is_flush_mode(arguments: Sequence[bytes]) -> bool:
     return [argument.lower() for argument in arguments] in ([], [b"async"], [b"sync"])
 
 
-async def encode_array(session: Session, items: Sequence[T], to_reply: Callable[[T], Reply] | None = None) -> Reply:
+async def encode_array[T](session: Session, items: Sequence[T], to_reply: Callable[[T], Reply] | None = None) -> Reply:
     """Encode an array with an element for each argument of a command, in slices and within the limit on a reply."""
     budget = ReplyBudget(session.service.request_limits)
     parts = [b"*%d\r\n" % len(items)]
