@@ -8,13 +8,13 @@
 # The first stage compiles; the second contains only what a node needs. The build is reproducible: Python packages are
 # pinned by hash, file times are fixed, and .pyc files contain no timestamps.
 
-FROM debian:bookworm-slim AS build
+FROM python:3.14-slim-trixie AS build
 
 ARG SOURCE_DATE_EPOCH=1767225600
 ENV PYTHONDONTWRITEBYTECODE=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 FASTKV_CLIENT_ONLY=0
 
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates gcc libc6-dev python3-dev python3-venv \
+    && apt-get install -y --no-install-recommends ca-certificates gcc libc6-dev \
     && rm -rf /var/lib/apt/lists/*
 
 WORKDIR /src
@@ -39,6 +39,7 @@ RUN python3 -m venv --without-pip /usr/local/lib/fastkv \
     && /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --require-hashes \
        -r deploy/docker/requirements.txt $(for extra in $WITH; do echo "-r deploy/docker/$extra-requirements.txt"; done)
 
+# Libraries ship only as .pyc, which loads as fast in half the space; fastkv keeps its sources for tracebacks.
 RUN /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --no-index --no-deps /wheels/*.whl \
     && cd /usr/local/lib/fastkv \
     && find . -name '*.so' -exec strip --strip-unneeded {} + \
@@ -48,12 +49,23 @@ RUN /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compil
     && find . -path '*/pygments/lexers/*.py' ! -name '_*' ! -name python.py ! -name special.py -delete \
     && find . -path '*/lupa/lua*.so' ! -name 'lua51.*' -delete \
     && rm -f bin/activate* bin/Activate* lib/python3*/site-packages/*.dist-info/direct_url.json \
-    && cd lib/python3.11/site-packages \
+    && cd lib/python3.14/site-packages \
     && python3 -m compileall -q --invalidation-mode unchecked-hash fastkv \
     && python3 -m compileall -q -b --invalidation-mode unchecked-hash -x '^\./fastkv/' . \
     && find . -name '*.py' ! -path './fastkv/*' -delete \
     && mkdir -p /delivered/usr/local/lib \
-    && mv /usr/local/lib/fastkv /delivered/usr/local/lib \
+    && mv /usr/local/lib/fastkv /delivered/usr/local/lib
+
+# Ship this image's Python without pip, its headers and the unused parts of the standard library.
+RUN cp -a --parents /usr/local/bin/python3 /usr/local/bin/python3.14 /usr/local/lib/*.so* /usr/local/lib/python3.14 \
+       /delivered \
+    && cd /delivered/usr/local/lib/python3.14 \
+    && rm -rf ensurepip idlelib pydoc_data test tkinter turtledemo _pydecimal.py turtle.py \
+    && rm -f lib-dynload/_curses* lib-dynload/_*dbm* lib-dynload/_test* lib-dynload/_tkinter* lib-dynload/readline* \
+    && rm -rf config-3* site-packages/* \
+    && find . -name __pycache__ -prune -exec rm -rf {} + \
+    && python3 -m compileall -q -b --invalidation-mode unchecked-hash . \
+    && find . -name '*.py' -delete \
     && find /delivered -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 
 # Set permissions and modification times explicitly, so that they do not depend on the checkout. OpenSSL finds the
@@ -66,30 +78,20 @@ RUN install -D -m 0644 -t /image/etc/fastkv deploy/docker/*.yaml \
     && install -D -m 0644 /etc/ssl/certs/ca-certificates.crt /image/usr/lib/ssl/cert.pem \
     && find /image -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
 
-FROM debian:bookworm-slim
+FROM debian:trixie-slim
 
 ARG SOURCE_DATE_EPOCH=1767225600
 
-# Install Python, and create an unprivileged user and its data directory. Installation leftovers and unused parts of the
-# standard library are removed in the same step, because a later layer cannot shrink the image. Libraries ship only as
-# .pyc, which loads as fast in half the space; fastkv keeps its sources for tracebacks. The purged packages are needed
-# only by Python's NIS module, which is removed too. Group 0 may write the data directory, because OpenShift and
-# `docker run --user UID` run an arbitrary user in that group.
+# Install the libraries of Python and of the etcd port, and create an unprivileged user and its data directory.
+# Installation leftovers are removed in the same step, because a later layer cannot shrink the image. Group 0 may write
+# the data directory, because OpenShift and `docker run --user UID` run an arbitrary user in that group.
 RUN touch /started \
     && apt-get update \
-    && apt-get install -y --no-install-recommends libnghttp2-14 python3 \
+    && apt-get install -y --no-install-recommends libffi8 libnghttp2-14 libsqlite3-0 libssl3t64 \
     && groupadd --gid 10001 fastkv \
     && useradd --uid 10001 --gid fastkv --home-dir /var/lib/fastkv --no-create-home --no-log-init \
        --shell /usr/sbin/nologin fastkv \
     && install -d -o fastkv -g 0 -m 0770 /var/lib/fastkv /var/lib/fastkv/certs \
-    && cd /usr/lib/python3.11 \
-    && rm -rf ensurepip idlelib lib2to3 pydoc_data test _pydecimal.py turtle.py \
-    && rm -f lib-dynload/nis.* lib-dynload/_test* \
-    && dpkg --purge --force-depends libnsl2 libtirpc3 libtirpc-common libgssapi-krb5-2 libkrb5-3 \
-       libk5crypto3 libkrb5support0 libkeyutils1 \
-    && find . -name __pycache__ -prune -exec rm -rf {} + \
-    && python3 -B -m compileall -q -b --invalidation-mode unchecked-hash . \
-    && find . -name '*.py' -delete \
     && find /usr/share/doc \( -type f -o -type l \) ! -name copyright -delete \
     && rm -rf /var/lib/apt/lists/* /var/cache/* /tmp/* /usr/share/man/* \
     && find /var/log -type f -exec truncate --size=0 {} + \

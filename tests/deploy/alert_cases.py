@@ -1,7 +1,5 @@
 """Test cases for each alert. Series use promtool's notation, with samples one minute apart."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

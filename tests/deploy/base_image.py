@@ -1,10 +1,9 @@
-"""Provides `debian:bookworm-slim`: the real image or, if no registry is reachable, a substitute built by debootstrap.
+"""Provides the Dockerfile's two base images: the real ones or, if no registry is reachable, substitutes.
 
-The substitute is slimmed like the real image. It gets the host's apt and pip settings and CA certificates, so that it
-can reach the same package indexes. These are stored only in the image, never in a project file.
+Debian's substitute is built by debootstrap, and slimmed like the real image. Python's adds conda-forge's build to it.
+Both get the host's apt and pip settings and CA certificates, so that they can reach the same package indexes. These are
+stored only in the images, never in a project file.
 """
-
-from __future__ import annotations
 
 import os
 import shutil
@@ -16,8 +15,9 @@ from pathlib import Path
 
 from tests.deploy.engine import Engine, EngineUnavailable
 
-NAME = "debian:bookworm-slim"
-BOOTSTRAP_LIMIT_S = 900.0
+VERSION = (Path(__file__).parents[2] / ".python-version").read_text().strip()
+NAMES = DEBIAN, PYTHON = "debian:trixie-slim", f"python:{VERSION}-slim-trixie"
+INSTALL_LIMIT_S = 900.0
 AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 # Directories that the real slim image omits.
 LEFT_OUT = (
@@ -27,38 +27,60 @@ LEFT_OUT = (
 
 
 @contextmanager
-def base_image(engine: Engine, directory: Path) -> Iterator[str]:
-    """Ensure that the engine has the image, and yield its origin. Raises EngineUnavailable if it cannot be obtained."""
-    if engine.docker("images", "--quiet", NAME):
-        yield "the engine's own image"
+def base_images(engine: Engine, directory: Path) -> Iterator[str]:
+    """Ensure that the engine has both images, and yield their origin. Raises EngineUnavailable if that fails."""
+    if all(engine.docker("images", "--quiet", name) or engine.pull(name) for name in NAMES):
+        yield "the real images"
         return
-    if engine.pull(NAME):
-        yield "pulled from a registry"
-        return
-    _stand_in(engine, directory)
     try:
-        yield "a stand-in from debootstrap"
+        _stand_ins(engine, directory / "trixie")
+        yield "stand-ins from debootstrap and conda-forge"
     finally:
-        engine.docker("rmi", "--force", NAME, check=False)
+        engine.docker("rmi", "--force", *NAMES, check=False)
 
 
-def _stand_in(engine: Engine, directory: Path) -> None:
-    if not shutil.which("debootstrap"):
-        raise EngineUnavailable("no image registry is reached, and no debootstrap: apt-get install debootstrap")
+def _stand_ins(engine: Engine, root: Path) -> None:
     if os.geteuid() != 0:
         raise EngineUnavailable("no image registry is reached, and only root can make an image with debootstrap")
-    root = directory / "bookworm"
-    command = ["debootstrap", "--variant=minbase", "bookworm", str(root)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=BOOTSTRAP_LIMIT_S, check=False)
-    if done.returncode:
-        raise EngineUnavailable(f"no image registry is reached, and debootstrap failed: {done.stdout[-500:]}")
+    _install("debootstrap", "--variant=minbase", "trixie", str(root))
     _slim(root)
     _give_settings(root)
-    archive = directory / "bookworm.tar"
-    subprocess.run(["tar", "-C", str(root), "-cf", str(archive), "."], check=True)
+    _import(engine, root, DEBIAN)
+    _add_python(root)
+    _import(engine, root, PYTHON)
     shutil.rmtree(root)
-    engine.docker("import", str(archive), NAME)
+
+
+def _install(program: str, *arguments: str) -> None:
+    if not shutil.which(program):
+        raise EngineUnavailable(f"no image registry is reached, and {program} is not installed")
+    done = subprocess.run([program, *arguments], capture_output=True, text=True, timeout=INSTALL_LIMIT_S, check=False)
+    if done.returncode:
+        output = done.stdout[-500:] + done.stderr[-500:]
+        raise EngineUnavailable(f"no image registry is reached, and {program} failed: {output}")
+
+
+def _import(engine: Engine, root: Path, name: str) -> None:
+    archive = root.with_suffix(".tar")
+    subprocess.run(["tar", "-C", str(root), "-cf", str(archive), "."], check=True)
+    engine.docker("import", str(archive), name)
     archive.unlink()
+
+
+def _add_python(root: Path) -> None:
+    """Put a stripped Python in /usr/local. Like the real one, it contains expat and mpdecimal and no other library."""
+    prefix = root.with_name("python")
+    _install(
+        "micromamba", "create", "--yes", f"--prefix={prefix}", "--relocate-prefix=/usr/local", "--always-copy",
+        "--override-channels", "--channel=conda-forge", "--no-deps", f"python={VERSION}=*_cp{VERSION.replace('.', '')}",
+        "libexpat", "libmpdec",
+    )  # fmt: skip
+    programs = [prefix / f"bin/python{VERSION}", *prefix.glob("lib/**/*.so")]
+    subprocess.run(["strip", *programs], check=True)
+    subprocess.run(["cp", "-a", *(prefix / name for name in ("bin", "include", "lib")), root / "usr/local"], check=True)
+    shutil.rmtree(prefix)
+    _install("chroot", str(root), "apt-get", "update")
+    _install("chroot", str(root), "apt-get", "install", "--yes", "--no-install-recommends", "libffi8", "libsqlite3-0")
 
 
 def _slim(root: Path) -> None:

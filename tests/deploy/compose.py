@@ -1,7 +1,5 @@
 """Runs the three containers of docker-compose.yml with a unique project name and free ports."""
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

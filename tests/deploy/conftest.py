@@ -3,8 +3,6 @@
 The tests are skipped, with the reason, if no engine can be found or started or no base image is available.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -13,7 +11,7 @@ from typing import NoReturn
 
 import pytest
 
-from tests.deploy.base_image import NAME, base_image
+from tests.deploy.base_image import DEBIAN, base_images
 from tests.deploy.compose import ROOT
 from tests.deploy.engine import Engine, EngineUnavailable, compose_command, running_engine
 
@@ -32,18 +30,18 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def engine(directory: Path) -> Iterator[Engine]:
-    """Provide an engine that has Compose and the base image and can run containers."""
+    """Provide an engine that has Compose and the base images and can run containers."""
     with ExitStack() as held:
         try:
             engine = held.enter_context(running_engine(directory))
             compose_command(engine)
-            kind = held.enter_context(base_image(engine, directory))
-            trial = engine.run("docker", "run", "--rm", "--network=none", NAME, "true", check=False)
+            kind = held.enter_context(base_images(engine, directory))
+            trial = engine.run("docker", "run", "--rm", "--network=none", DEBIAN, "true", check=False)
             if trial.returncode:
                 raise EngineUnavailable(f"the engine runs no container: {trial.stderr.strip()[-500:]}")
         except EngineUnavailable as reason:
             skip_loudly(reason)
-        print(f"base image: {kind}, {engine.size(NAME) / 1e6:.1f} MB")
+        print(f"base images: {kind}; Debian has {engine.size(DEBIAN) / 1e6:.1f} MB")
         yield engine
 
 

@@ -5,8 +5,6 @@ Containers on one network reach each other without that, and the engine's proxy 
 127.0.0.1. Mounts and interfaces are removed with the containers.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

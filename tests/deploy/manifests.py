@@ -1,7 +1,5 @@
 """The Kubernetes manifests."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from typing import Any

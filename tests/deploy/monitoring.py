@@ -1,7 +1,5 @@
 """The alert rules and the dashboard's queries."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Provides `postgres:15`: the real image or, without a registry, one built from Debian that takes the same variables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,11 +8,11 @@ from pathlib import Path
 from tests.deploy.engine import Engine
 
 NAME = "postgres:15"
-STAND_IN = "fastkv-test-postgres:15"
+STAND_IN = "fastkv-test-postgres:17"
 RECIPE = """
-FROM debian:bookworm-slim
-RUN apt-get update && apt-get install -y --no-install-recommends postgresql-15 && rm -rf /var/lib/apt/lists/*
-ENV PATH=/usr/lib/postgresql/15/bin:$PATH PGDATA=/var/lib/postgresql/data
+FROM debian:trixie-slim
+RUN apt-get update && apt-get install -y --no-install-recommends postgresql-17 && rm -rf /var/lib/apt/lists/*
+ENV PATH=/usr/lib/postgresql/17/bin:$PATH PGDATA=/var/lib/postgresql/data
 RUN install -d -o postgres -g postgres -m 0700 $PGDATA
 COPY start /start
 USER postgres

@@ -1,7 +1,5 @@
 """Validates Prometheus files and expressions with promtool."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

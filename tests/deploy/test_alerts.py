@@ -1,7 +1,5 @@
 """The alert rules: each fires when it should, does not when it should not, and says what to do."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

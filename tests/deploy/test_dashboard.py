@@ -1,7 +1,5 @@
 """The Grafana dashboard: valid, laid out without overlaps, and every expression asks for metrics that there are."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """The image is built, and Compose brought up, by a real engine; then the README's walk, and faults of containers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

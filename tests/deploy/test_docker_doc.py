@@ -1,7 +1,5 @@
 """What deployment.md says of one container, of Compose and of Swarm, typed as it stands there."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

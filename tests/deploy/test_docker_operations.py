@@ -1,7 +1,5 @@
 """The commands that an operator needs run in the image, on a read-only root file system and without a network."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """docker-compose.postgres.yml: three nodes whose stores are in PostgreSQL, where people query them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

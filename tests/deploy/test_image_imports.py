@@ -1,7 +1,5 @@
 """The Dockerfile removes nothing that fastkv imports. This needs no engine: the removed modules are hidden instead."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys
@@ -33,7 +31,7 @@ runpy.run_path(script, run_name="__main__")
 
 def missing_from_image(dockerfile: str) -> list[str]:
     """Return patterns for the parts of the standard library that are removed, and the packages that are not pinned."""
-    removal = re.search(r"cd /usr/lib/python3\S+ \\\n +&& rm -rf (.*) \\\n +&& rm -f (.*) \\\n", dockerfile)
+    removal = re.search(r"cd /delivered/\S+ \\\n +&& rm -rf (.*) \\\n +&& rm -f (.*) \\\n", dockerfile)
     assert removal is not None
     extensions = [Path(path).name.partition(".")[0] for path in removal[2].split()]
     pinned = {"fastkv-raft", *re.findall(r"(?m)^(\S+)==", (DOCKER / "requirements.txt").read_text())}

@@ -1,7 +1,5 @@
 """What the files for Compose, Kubernetes and systemd say agrees with the image, with the schemas, and with the code."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

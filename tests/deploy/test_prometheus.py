@@ -1,7 +1,5 @@
 """A real Prometheus, configured as the example says, scrapes a real cluster, and answers what is true of it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.error

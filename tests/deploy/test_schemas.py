@@ -1,7 +1,5 @@
 """The Kubernetes manifests, against the schemas of the oldest and the newest supported release."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import kubernetes_validate

@@ -1,7 +1,5 @@
 """Three machines with systemd's files, from nothing to safe, by the commands of the pages."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@
 commands as JSON. Each machine has its own directory in place of `/etc`, `/var/lib` and `/backup`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
