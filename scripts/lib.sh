@@ -61,12 +61,22 @@ ETCD_CACHE=$CACHE/etcd-3.5
 KUBERNETES_VERSION=1.34
 KUBERNETES_CACHE=$CACHE/kubernetes-$KUBERNETES_VERSION
 
+NODE_VERSION=26 # as in .node-version
+NODE_CACHE=$CACHE/node-$NODE_VERSION
+
+has_node() {
+    local version
+    version=$(node --version 2>/dev/null) && version=${version#v} && ((${version%%.*} >= NODE_VERSION)) &&
+        command -v npm >/dev/null
+}
+
 has_kubernetes() { [[ -x $1/kube-apiserver && -x $1/kube-controller-manager && -x $1/kubectl ]]; }
 
 # Let the tests find the programs in the cache.
 use_cached_programs() {
     PATH=$PATH:$CACHE/bin
     [[ ! -x $ETCD_CACHE/usr/bin/etcd ]] || PATH=$ETCD_CACHE/usr/bin:$PATH
+    [[ ! -x $NODE_CACHE/bin/node ]] || PATH=$NODE_CACHE/bin:$PATH
     ! has_kubernetes "$KUBERNETES_CACHE/bin" || export FASTKV_KUBERNETES_BIN=${FASTKV_KUBERNETES_BIN:-$KUBERNETES_CACHE/bin}
 }
 

@@ -15,8 +15,8 @@ case ${1:-} in
     *) die "unknown argument: $1; see --help" ;;
 esac
 
-need "nodejs npm" "Node.js and npm" command -v npm
-require
+use_cached_programs
+has_node || die "missing: Node.js $NODE_VERSION and npm. Run scripts/provide.sh node"
 
 cd "$ROOT"
 config=tests/console/lint

@@ -3,9 +3,9 @@
 #
 #   scripts/provide.sh PROGRAM...    for example: redis-server-7.4 etcd
 #
-# Newer Redis, Kubernetes and a few tools come from conda-forge, which needs micromamba. etcd and Redis' clients come
-# from Debian 13. They go into ~/.cache/fastkv, and need no root. The others are system packages: root installs them on
-# Debian or Ubuntu, and other users are told their names.
+# Newer Redis, Node.js, Kubernetes and a few tools come from conda-forge, which needs micromamba. etcd and Redis' clients
+# come from Debian 13. They go into ~/.cache/fastkv, and need no root. The others are system packages: root installs them
+# on Debian or Ubuntu, and other users are told their names.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -29,7 +29,6 @@ need_package() {
         libnghttp2) need libnghttp2-14 libnghttp2 compgen -G "/usr/lib/*/libnghttp2.so.14" ;;
         mkfs.ext4) need e2fsprogs mkfs.ext4 test -x /sbin/mkfs.ext4 ;;
         nft) need nftables "nft (nftables)" test -x /usr/sbin/nft ;;
-        node | npm) need "nodejs npm" "Node.js and npm" command -v "$1" ;;
         pgbouncer) need pgbouncer PgBouncer test -x /usr/sbin/pgbouncer ;;
         pgrep) need procps "ps and pgrep" command -v pgrep ;;
         php) need "php-cli php-redis" "PHP with phpredis" php --ri redis ;;
@@ -129,6 +128,7 @@ provide_in_cache() {
         helm) provide_program helm kubernetes-helm=4 ;;
         kube-apiserver | kubeadm) provide_kubernetes ;;
         nginx) provide_nginx ;;
+        node | npm) has_node || [[ -x $NODE_CACHE/bin/npm ]] || from_conda "$NODE_CACHE" "nodejs=$NODE_VERSION" ;;
         redis-clients) provide_redis_clients ;;
         redis-server-*) provide_program "$1" "redis-server=${1#redis-server-}" redis-server ;;
         valkey-server-*) provide_program "$1" "valkey-server=${1#valkey-server-}" valkey-server ;;

@@ -3,8 +3,6 @@
 python scripts/tidy.py [DIRECTORY]     the project by default; prints one line per problem
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import re
@@ -13,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 SKIPPED = {"build", "certs", "data", "dist", "node_modules", "wheelhouse", "__pycache__", "LICENSE"}
-CHECKED_HIDDEN = {".ci", ".dockerignore", ".github", ".gitignore"}
+CHECKED_HIDDEN = {".ci", ".dockerignore", ".github", ".gitignore", ".node-version", ".python-version"}
 SUFFIXES = {
     ".cfg", ".css", ".html", ".in", ".ini", ".js", ".json", ".md", ".pxd", ".py", ".pyi", ".pyx", ".sh", ".toml",
     ".txt", ".yaml", ".yml", "",

@@ -1,8 +1,6 @@
 """The shell scripts: what they do before anything is installed, what they say of a machine that lacks something, and
 what they keep in .venv. What comes after, `fastkv cluster`, has its tests in tests/cli."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket
@@ -308,11 +306,21 @@ def test_a_failed_step_fails_the_run_also_in_the_background(bare: Path, project:
     assert set(failed) == {"short tests", "tests on interpreted sources"}
 
 
+@pytest.mark.parametrize(("version", "installs"), [("v18.20.4", True), ("v26.0.0", False), ("v100.1.0", False)])
+def test_an_old_node_is_replaced(bare: Path, version: str, installs: bool) -> None:
+    add(bare, "node", f"echo {version}")
+    add(bare, "npm", "exit 0")
+    add(bare, "micromamba", 'echo "$*"')
+    result = bash(f"{ROOT}/scripts/provide.sh node", bare)
+    assert result.returncode == 0, result.stderr
+    assert (f"conda-forge nodejs={(ROOT / '.node-version').read_text()}" in result.stderr) == installs
+
+
 def test_the_integration_tier_names_the_programs_that_it_cannot_install(bare: Path, project: Path) -> None:
     done, calls = run_test_script(bare, project, "--integration")
     assert (done.returncode, calls) == (1, [])
     assert "Redis (redis-server)" in done.stderr
-    assert "Node.js and npm" in done.stderr
+    assert "PHP with phpredis" in done.stderr
 
 
 def test_stop_without_an_installation_has_nothing_to_stop(bare: Path) -> None:

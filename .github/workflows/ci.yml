@@ -17,32 +17,14 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  # The README's test command as a new user runs it, without root.
   short:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.13"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
-        with:
-          python-version: ${{ matrix.python }}
       - run: ./scripts/test.sh
-
-  # The README's test command as a new user runs it: without root, on Debian's own Python, which is 3.11.2.
-  system-python:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    container:
-      image: debian:12
-      options: --init
-    steps:
-      - run: apt-get update && apt-get install --yes git python3 python3-venv python3-dev gcc libc6-dev
-      - uses: actions/checkout@v5
-      - run: useradd --create-home tester && chown --recursive tester .
-      - run: runuser --user tester -- env PYTHON=/usr/bin/python3 ./scripts/test.sh
 
   # Runs on Debian, whose packages the script installs. Privileged for strace, FUSE, network namespaces and Docker.
   integration:
@@ -50,7 +32,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
         - /tmp # the tests' own Docker engine cannot keep its layers on the container's overlay
@@ -63,6 +45,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # the script installs Kubernetes and Redis 7.4 with it
         with:
           init-shell: none
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: .node-version
       - run: ./scripts/nest-cgroups.sh
       - if: github.event_name == 'pull_request'
         run: ./scripts/test.sh --integration-only
@@ -89,8 +74,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
       - run: pip install build wheel && python scripts/release.py build dist
       - uses: actions/upload-artifact@v4
         with:
@@ -106,8 +89,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
       - run: python -m pip install .
       - run: python -I -c "from fastkv import AsyncClient, connect; import fastkv.client.recipes"
       - run: fastkv --help

@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 355
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init
     strategy:
       fail-fast: false

@@ -14,6 +14,7 @@ jobs:
     timeout-minutes: 5
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
       - run: python3 scripts/release.py check "$GITHUB_REF_NAME"
 
   test-and-build:
@@ -47,6 +48,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v4
         with: {path: dist, merge-multiple: true}
+      - uses: actions/setup-python@v6
       - uses: azure/setup-helm@v4
       - uses: docker/login-action@v3
         with: {registry: ghcr.io, username: "${{ github.actor }}", password: "${{ github.token }}"}

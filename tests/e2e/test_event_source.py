@@ -1,7 +1,5 @@
 """The npm package `eventsource` misses no change across a restart and a time without a leader."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess
@@ -30,7 +28,7 @@ def next_event(output: IO[bytes], wanted: str) -> dict[str, Any]:
 @pytest.mark.sample
 def test_a_watcher_without_events_resumes_after_an_outage(tmp_path: Path) -> None:
     shutil.copy(Path(__file__).with_name("event_source.mjs"), tmp_path)
-    install = ["npm", "install", "--prefix", ".", "--no-fund", "--no-audit", "--silent", "eventsource@4"]
+    install = ["npm", "install", "--prefix", ".", "--no-fund", "--no-audit", "--silent", "eventsource@5"]
     subprocess.run(install, cwd=tmp_path, check=True, timeout=280)
     with running_cluster(tmp_path, extra=FAST_ELECTIONS + "limits:\n  leader_wait_ms: 500\n") as cluster:
         watched, *others = cluster
