@@ -1,7 +1,5 @@
 """The install commands in the manual and in error messages work without a published package."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -54,5 +52,5 @@ def test_every_pip_command_succeeds(tmp_path):
 @pytest.mark.needs("apt-get")
 def test_debian_has_every_package():
     packages = " ".join(re.findall(r"apt(?:-get)? install ([a-z][\w .+-]*\w)", TEXT)).split()
-    assert "python3-dev" in packages
+    assert "libc6-dev" in packages
     assert subprocess.run(["apt-get", "--simulate", "install", *packages], check=False).returncode == 0

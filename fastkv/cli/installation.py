@@ -1,7 +1,5 @@
 """Rejects commands that need the server in an installation that has only the client."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 import click
@@ -22,8 +20,8 @@ SERVER_PACKAGES = {
 }
 """Maps each module that the server requires to its distribution name."""
 REMEDY = (
-    "The server runs on Linux only. There, install a C compiler and Python's headers (Debian: apt install gcc "
-    "python3-dev), then reinstall from the fastkv checkout with `pip install .`; or install a wheel built with "
+    "The server runs on Linux only. There, install Python's headers and a C compiler (Debian: apt install gcc "
+    "libc6-dev), then reinstall from the fastkv checkout with `pip install .`; or install a wheel built with "
     "them (docs/install.md); or use Docker. The client commands work without the server."
 )
 
