@@ -6,8 +6,6 @@ Uses the cluster at FASTKV_ENDPOINTS, or else on the default ports. If none is r
 with their data in `data/bench`, and removes them at the end. Before reads, every key is written once.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

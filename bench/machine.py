@@ -1,7 +1,5 @@
 """A description of the machine, without which results cannot be interpreted."""
 
-from __future__ import annotations
-
 import os
 import platform
 import tempfile

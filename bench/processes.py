@@ -1,7 +1,5 @@
 """Starting, monitoring and stopping the server processes of a benchmark. No other process is ever signalled."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

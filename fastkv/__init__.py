@@ -8,8 +8,6 @@ Public names are imported lazily, so that neither a server nor a script that onl
 client.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import TYPE_CHECKING
 

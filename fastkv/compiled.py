@@ -6,8 +6,6 @@ other directly, so debuggers cannot see them and tests cannot patch them. All of
 FASTKV_INTERPRETED=1, or in a checkout in which any has changed since the build.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -9,8 +9,6 @@ The first line of each docstring is the exception's default message. A broken in
 it is an assertion failure, and stops the node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from fastkv.codec import Status

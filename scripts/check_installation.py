@@ -3,8 +3,6 @@
 python scripts/check_installation.py     use the installation's Python; cibuildwheel runs it for every wheel
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

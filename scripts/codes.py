@@ -3,8 +3,6 @@
 python scripts/codes.py [--check]
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys
@@ -15,8 +13,6 @@ NOTICE = "Generated from `_core/codes.pxd` by scripts/codes.py; do not edit."
 STUB_HEAD = f"# {NOTICE}\nfrom enum import IntEnum\n"
 CLASS_HEAD = 'class {0}(_Code):\n    """A copy of the compiled `{0}`."""\n\n'
 MODULE_HEAD = f'''"""The client's protocol constants. {NOTICE}"""
-
-from __future__ import annotations
 
 from enum import IntEnum
 

@@ -3,8 +3,6 @@
 python scripts/dependencies.py [EXTRA...]     extras from pyproject.toml, such as postgres
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from importlib.metadata import Distribution, PackageNotFoundError, distribution

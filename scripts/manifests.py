@@ -3,8 +3,6 @@
 python scripts/manifests.py [DIRECTORY]
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

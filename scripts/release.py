@@ -4,8 +4,6 @@ python scripts/release.py check TAG          fail unless the versions agree; pri
 python scripts/release.py build DIRECTORY    build the source distribution and the client's wheel
 """
 
-from __future__ import annotations
-
 import os
 import re
 import runpy

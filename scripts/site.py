@@ -3,8 +3,6 @@
 On GitHub, such a link points into the repository. On the site, it points to a copy under `repository/`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path, PurePosixPath

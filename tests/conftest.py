@@ -1,7 +1,5 @@
 """Shared test setup: the Hypothesis profile, tier selection, PostgreSQL, the storage engines and a small disk."""
 
-from __future__ import annotations
-
 import gc
 import os
 import re

@@ -1,7 +1,5 @@
 """The tables of docs/failures.md, for the tests that compare them with the code."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Lets a test of a race name the rare branch that it must reach; see `fastkv._core.marks`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

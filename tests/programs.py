@@ -1,7 +1,5 @@
 """Finds the programs that scripts/provide.sh installs, and says how to get a missing one."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

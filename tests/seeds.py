@@ -1,7 +1,5 @@
 """Seeds for a randomised test: a sample runs in the short tier, and the rest in the long tier."""
 
-from __future__ import annotations
-
 import pytest
 from _pytest.mark import ParameterSet
 

@@ -1,7 +1,5 @@
 """The pages on the architecture name files and functions to open: each is where they say."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The compiled form of a node's turn runs, unless its sources are asked for or have changed."""
 
-from __future__ import annotations
-
 import ast
 import os
 import runpy

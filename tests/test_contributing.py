@@ -1,7 +1,5 @@
 """CONTRIBUTING's recipe for a Redis command works, on a copy of the project that lacks the recipe's example."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """docs/failures.md has a section for every alert, and a row for every error code and exit status of a node."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Continuous integration runs tests of every guarantee, and a case of every test file."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """No modules import each other in a circle, for type checking either: each can be read after those that it imports."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Nothing imports upwards: the arrows of docs/architecture/README.md, checked against every import in the sources."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator
@@ -48,7 +46,7 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 """The exceptions: storage provides what the state machine needs of a store, and wire carries what Raft says."""
 
 RAFT_MAY_IMPORT = {
-    "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
+    "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
     "fastkv._core.codes", "fastkv._core.marks", "fastkv.support.invariants", "fastkv._core.log.entry",
     "fastkv.model.raft_log_types", "fastkv.model.sites", "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip

@@ -1,7 +1,5 @@
 """`tests/` mirrors `fastkv/`, and its test modules are independent of each other."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The source keeps what `docs/security.md` says about logs and about parsers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The site: it builds, every link in it leads somewhere, and its pages ask nobody else for anything."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

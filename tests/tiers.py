@@ -1,7 +1,5 @@
 """Assigns each test to one tier of scripts/test.sh, by its markers (see pyproject.toml) and fixtures."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -8,8 +8,6 @@
   leader, to a follower, and to Valkey or Redis. They are paced, because Valkey's LRU clock counts whole seconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One database of fastkv, Redis or Valkey that is used as a cache. All of them take the same commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Self
 

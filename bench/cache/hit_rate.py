@@ -1,7 +1,5 @@
 """Measures the hit rate of `allkeys-lru` on fastkv and on Valkey, with the same lookups and the same number of keys."""
 
-from __future__ import annotations
-
 import argparse
 import functools
 import itertools

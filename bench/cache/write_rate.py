@@ -1,7 +1,5 @@
 """Measures the rate at which a cache accepts new keys at its quota, relative to its rate below the quota."""
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import time

@@ -1,7 +1,5 @@
 """A background write load, and statistics for how a snapshot or backup transfer affects it."""
 
-from __future__ import annotations
-
 import statistics
 import threading
 from collections.abc import Generator

@@ -8,8 +8,6 @@ the file size divided by the duration of the whole command, which includes the c
 verification and the sync. Finally, the file is restored locally.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -6,8 +6,6 @@
 `bench.cluster.idle` starts three of these to measure the cost of the kernel and the event loop without Raft.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import cast

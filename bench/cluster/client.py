@@ -7,8 +7,6 @@ which must be built. Each load runs in its own process. The client's CPU time pe
 because the nodes share the machine. The bare-* loads measure asyncio alone, without fastkv.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

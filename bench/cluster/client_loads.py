@@ -6,8 +6,6 @@ Prints the number of operations, the elapsed time and this process's CPU time. I
 can measure the client of another checkout selected by PYTHONPATH.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import resource

@@ -1,7 +1,5 @@
 """Command-line options and JSON output shared by the cluster benchmarks."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

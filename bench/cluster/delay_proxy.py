@@ -5,8 +5,6 @@
 For each node, the proxy listens on the first port and forwards to the second.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import signal

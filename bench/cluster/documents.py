@@ -7,8 +7,6 @@ A document is an order with lines of about 100 bytes. The changed field is its l
 every write.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -9,8 +9,6 @@ Each ratio is the median of many short rounds, because the speed of a shared mac
 run before the puts, whose checkpoints would disturb the next measurement.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import tempfile

@@ -6,8 +6,6 @@ Each round kills the leader with SIGKILL, waits for a new leader, restarts the k
 rejoined. A gap is the time between two consecutive acknowledgements, across all writers.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -5,8 +5,6 @@
 For comparison, also measures three bare event loops that only exchange heartbeats, and etcd if it is installed.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

@@ -10,8 +10,6 @@ counted, and the ticks are long. A tick still causes messages, so the lowest of 
 which too few rounds avoid them gives no result. The counts cover all threads, but not the kernel.
 """
 
-from __future__ import annotations
-
 import json
 import platform
 import re

@@ -1,7 +1,5 @@
 """The cluster interface of the tests, with the shipped settings and what benchmarks need."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Sequence

@@ -7,8 +7,6 @@ BullMQ processes with eight concurrent jobs each. Both store results. fastkv's c
 measurement starts new servers. The applications are those of tests/redis/queues, which installs the libraries.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import statistics

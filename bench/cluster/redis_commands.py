@@ -15,8 +15,6 @@ Keys have 16 bytes, values and list elements 128, and fields and members 16 or 2
 * The rate limiter is a script that runs INCR, and EXPIRE for a new key.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

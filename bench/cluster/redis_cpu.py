@@ -9,8 +9,6 @@ Each command gets new servers, which take turns with equal numbers of commands. 
 which limits the throughput. *All threads* include the log's writer, and the checkpoints that fall into a turn.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import selectors

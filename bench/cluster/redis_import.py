@@ -12,8 +12,6 @@ new cluster:
   again     repeats `scan` with --delete, when nothing has changed
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

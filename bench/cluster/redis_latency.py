@@ -6,8 +6,6 @@ Each client writes its own key through the leader, and pauses for a random time 
 clients do not fall into step. The APIs run alone, and then together.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import statistics

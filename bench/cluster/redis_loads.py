@@ -1,7 +1,5 @@
 """The loads of `bench.cluster.redis_commands`: each command, the data that it needs, and how it is measured."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence

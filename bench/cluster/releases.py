@@ -12,8 +12,6 @@ machine, the nodes' CPU time per operation is more reliable than throughput.
 these, and needs wrk and h2load. The range of the ratios is that of the middle half of the rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import socket

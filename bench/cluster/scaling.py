@@ -11,8 +11,6 @@ The keys curve also shows the initial load of each cluster, which writes every k
 nodes store their data in PostgreSQL, whose CPU time is not counted.
 """
 
-from __future__ import annotations
-
 import resource
 import sys
 from collections.abc import Iterator, Mapping, Sequence

@@ -11,8 +11,6 @@ The timeouts are not the defaults: elections start after 3 s and heartbeats foll
 saturated node keeps its leadership.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -5,8 +5,6 @@
 A cluster of three voters takes turns with one that also has three distant learners.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -14,8 +14,6 @@ Valkey gets as many updates and rounds as fastkv, with `WAIT 1 0`, and rewrites 
 The bytes at the device are those of the whole disk, divided by the three nodes, so nothing else may write to it.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

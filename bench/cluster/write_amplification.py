@@ -8,8 +8,6 @@ Checkpoints start by size, so the rate hardly affects the bytes, as long as the 
 the updates are sent at full speed.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import statistics

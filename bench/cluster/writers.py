@@ -1,7 +1,5 @@
 """Clients that write continuously and measure the gaps between acknowledgements."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """Compare the throughput, latency and CPU time of fastkv with those of other systems on this machine."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

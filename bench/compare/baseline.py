@@ -1,7 +1,5 @@
 """The C baseline in `bench/baseline/`, which does the minimum work for a replicated, durable write."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

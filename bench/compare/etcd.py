@@ -1,7 +1,5 @@
 """A three-member etcd cluster with default settings. The gRPC request bodies never change, so they are pre-encoded."""
 
-from __future__ import annotations
-
 import base64
 import importlib.util
 import json

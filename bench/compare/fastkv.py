@@ -1,7 +1,5 @@
 """A three-node fastkv cluster with default settings, driven by fastkv's compiled load generator."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import ClassVar

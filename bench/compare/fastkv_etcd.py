@@ -1,7 +1,5 @@
 """fastkv over etcd's API: three nodes, with the same load generator and requests as for etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from bench.cluster.nodes import Nodes

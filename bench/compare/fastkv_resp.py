@@ -1,7 +1,5 @@
 """fastkv over the Redis protocol: three nodes, with the same load generator and requests as for Redis."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from bench.compare import redis_benchmark, resp

@@ -1,7 +1,5 @@
 """The minimum of gRPC needed for pre-encoded requests: protobuf fields and message framing."""
 
-from __future__ import annotations
-
 import struct
 
 

@@ -7,8 +7,6 @@ Throughput and latency come from separate runs. The latency log costs one write 
 several percent of a core away from the servers.
 """
 
-from __future__ import annotations
-
 import re
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """Load definitions. `put-c64x16` is puts on 64 connections with 16 requests in flight each; `c64` means `c64x1`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Literal, Self, cast, get_args

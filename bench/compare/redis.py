@@ -1,7 +1,5 @@
 """Redis or Valkey, alone or with two replicas. Each server syncs every write (`appendfsync always`)."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A wrapper for redis-benchmark, for any RESP server on 127.0.0.1."""
 
-from __future__ import annotations
-
 import csv
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """Aggregation of measurements into medians, ratios and a table."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median

@@ -3,8 +3,6 @@
 A connection sends a pipeline, and waits for all its replies. The generator checks each reply.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The interface of a compared system, and the result of a measurement."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Protocol

@@ -4,8 +4,6 @@ wrk counts a status of 400 or above, a socket error or a timeout as a failure, a
 it sends the same body to the same URL for a whole run.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import shutil

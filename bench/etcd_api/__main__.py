@@ -1,7 +1,5 @@
 """Command line of `python -m bench.etcd_api`."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import statistics

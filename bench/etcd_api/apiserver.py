@@ -1,7 +1,5 @@
 """The CPU time of a store under a real kube-apiserver. Both stores get the same requests."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 import uuid

@@ -3,8 +3,6 @@
 It ignores response headers and the server's flow control, so it suits only small requests, one at a time.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

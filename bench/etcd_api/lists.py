@@ -1,7 +1,5 @@
 """The time for a paged list at one revision, as kube-apiserver reads it."""
 
-from __future__ import annotations
-
 import time
 
 from bench.compare.system import BenchmarkError

@@ -1,7 +1,5 @@
 """Puts and linearizable gets per second, with h2load. It sends one body, so all calls of a load use one key."""
 
-from __future__ import annotations
-
 from bench.compare import h2load
 from bench.compare.etcd import GRPC_HEADERS
 from bench.compare.grpc import field, framed

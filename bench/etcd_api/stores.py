@@ -1,7 +1,5 @@
 """Three nodes of fastkv or of etcd, as an etcd client sees them."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The time from sending a put until a watcher has its event. The watchers are spread over all nodes."""
 
-from __future__ import annotations
-
 import selectors
 import time
 from collections import Counter

@@ -7,8 +7,6 @@ The cost is the CPU time of all three nodes. Values have 40 kB and 4 MB, collect
 2,000 and 200,000 keys.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import re

@@ -1,7 +1,5 @@
 """What a case consists of, and how much its cost may grow."""
 
-from __future__ import annotations
-
 import enum
 import math
 import re

@@ -1,7 +1,5 @@
 """The data that cases name in placeholders. It is built on first use, at the size that is being measured."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple

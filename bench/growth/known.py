@@ -1,7 +1,5 @@
 """The costs that are known to grow too fast, or nearly so, and why. Delete a line when its cause is fixed."""
 
-from __future__ import annotations
-
 from bench.growth.cases import Axis
 
 _VALUE = {

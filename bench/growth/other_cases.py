@@ -4,8 +4,6 @@ For etcd, the complexities follow from its design: keys are in B-trees, and a ra
 limit. An opcode has the complexity of the same operation in etcd or Redis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Every Redis command, with the complexity that Redis documents for these arguments."""
 
-from __future__ import annotations
-
 from bench.growth.cases import Growth, redis_cases
 
 _STRINGS = """

@@ -1,7 +1,5 @@
 """Sends the steps of cases to a cluster's leader, and measures the CPU time of all its nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The cost of a permission check per request, by the number of granted ranges."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.micro.data import key

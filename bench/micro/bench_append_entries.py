@@ -1,7 +1,5 @@
 """AppendEntries: filling and encoding on the leader, and parsing on the follower."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.micro.data import SIZES, batch_of

@@ -1,7 +1,5 @@
 """The apply loop: the cost of a committed entry on every node. The common case is a memtable overwrite."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import cycle, islice
 

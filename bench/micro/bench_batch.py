@@ -1,7 +1,5 @@
 """Client batches: encoding requests and dispatching their responses."""
 
-from __future__ import annotations
-
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
 from fastkv._core.client.batch import Batch, dispatch_responses, encode_writes

@@ -1,7 +1,5 @@
 """Encoding of the keys and values passed to `put_many`."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.micro.data import key, value

@@ -1,7 +1,5 @@
 """Entries and batches: building them in the ingress, and validating those from the log or another node."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 import pytest

@@ -3,8 +3,6 @@
 The table is full, so each new key evicts the oldest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count, islice
 

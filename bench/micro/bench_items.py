@@ -1,7 +1,5 @@
 """Decoding of responses into items in the client."""
 
-from __future__ import annotations
-
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
 from fastkv._core.client.items import ItemFactory

@@ -1,7 +1,5 @@
 """Expiring keys: the overhead of a TTL per PUT, and the cost of expiry."""
 
-from __future__ import annotations
-
 from bench.micro.data import TableState, batches_of, distinct_numbers, key, value
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Kind

@@ -1,7 +1,5 @@
 """Lookup of a record that is in no memtable, which reads and writes of a large store wait for."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

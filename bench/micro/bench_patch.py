@@ -1,7 +1,5 @@
 """Patches, which carry the change of a page through the log."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The overhead of rate limiting per request."""
 
-from __future__ import annotations
-
 from bench.micro.measure import Measure
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.request_metrics import RequestStats

@@ -1,7 +1,5 @@
 """Read views: SCAN pages over memtables and the store, and the cost of an open view."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import islice

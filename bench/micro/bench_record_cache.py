@@ -1,7 +1,5 @@
 """The record cache: insertion and lookup."""
 
-from __future__ import annotations
-
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
 from fastkv._core.state.memory.record_cache import RecordCache

@@ -3,8 +3,6 @@
 There are 100 sessions, each holding the maximum of 1024 results.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The counted B+tree of a collection. Each round starts with pages that are not decoded yet, as a batch does."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """WAL records: encoding the header of each append, and parsing records at start-up."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.micro.data import SIZES, batch_of

@@ -4,8 +4,6 @@ Writes to a real file in `data/bench`. Like a WAL segment, the file is zero-fill
 metadata to write.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

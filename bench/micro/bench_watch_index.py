@@ -1,7 +1,5 @@
 """Matching changes to watchers: the cost per change, by the number of watch groups."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.micro.data import KEYS, TableState, key

@@ -1,7 +1,5 @@
 """Benchmark discovery, the `measure` fixture and the summary table."""
 
-from __future__ import annotations
-
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 

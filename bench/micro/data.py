@@ -4,8 +4,6 @@ Requests visit every key before repeating one, so that results include realistic
 keys would be several times faster.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import Counter

@@ -1,7 +1,5 @@
 """Timing of a call, in nanoseconds per operation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 

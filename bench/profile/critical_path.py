@@ -1,7 +1,5 @@
 """The critical path of a single put through the nodes, reconstructed from the times of their system calls."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise

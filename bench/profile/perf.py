@@ -1,7 +1,5 @@
 """Recording and parsing of `perf` data: CPU samples and system calls."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Scheduler statistics for the threads of a process, from `/proc/PID/task`."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Command line of `python -m bench.report`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The tables of figures. A page marks each with `<!-- generated: NAME -->` and `<!-- end -->`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import product

@@ -8,8 +8,6 @@ bounded. Two nodes restart in turn. A restart would hide a leak, so the third ru
 descriptors are judged on it. The exit status is 1 if a figure rises or a result is wrong. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """A Redis connection that survives restarts and never resends, so that the outcome of each command is known."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Self
 

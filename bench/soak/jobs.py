@@ -1,7 +1,5 @@
 """The accounts of one job queue, which show whether a job was lost or delivered twice."""
 
-from __future__ import annotations
-
 
 class JobLedger:
     """The jobs that may be in a queue. It forgets delivered jobs, so that its size is bounded."""

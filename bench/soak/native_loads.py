@@ -1,7 +1,5 @@
 """The loads on the binary API: leases and watches. Each verifies its own results."""
 
-from __future__ import annotations
-
 import asyncio
 
 import fastkv

@@ -1,7 +1,5 @@
 """The loads on the Redis API: job queues, streams and a cache. Each verifies its own results."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Judges the samples of a run, and formats the tables."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from bench.soak.redis_loads import CACHE_QUOTA_BYTES

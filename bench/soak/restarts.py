@@ -1,7 +1,5 @@
 """Restarts all nodes but one in turn. That *steady* node leads between the restarts, so it does the most work."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The state that the tasks of a soak run share: its clock, the latencies, and the faults found."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

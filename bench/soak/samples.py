@@ -1,7 +1,5 @@
 """Measures the nodes and the clients' latency at regular intervals."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

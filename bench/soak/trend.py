@@ -4,8 +4,6 @@ The last third is compared with the first. A fitted line would follow outliers, 
 and ends. A quantile of each third ignores both, as long as a third covers a whole period.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Imports every module of fastkv, and every module that its functions import later. The image's build runs this."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import sys

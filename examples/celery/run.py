@@ -1,7 +1,5 @@
 """Run Celery jobs on three fastkv nodes, kill the leader meanwhile, and check that every job ran once."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Start a Kubernetes API server on three fastkv nodes. Ctrl-C stops them and deletes their data."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 Only tests read the counts, so a mark cannot change what the code does. A mark costs nothing unless its branch is taken.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 COUNTS: Counter[str] = Counter()

@@ -8,8 +8,6 @@ Redis has no handshake, so a connection pool or a person may connect and send no
 connected until a new one needs its place.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

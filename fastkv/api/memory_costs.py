@@ -4,8 +4,6 @@ An object that a connection can keep alive has a `memory_bytes` property, which 
 tests/server/test_client_state.py compares the sums with the heap of a real node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from fastkv.config.memory_budget import WATCH_BYTES, has_rlimit

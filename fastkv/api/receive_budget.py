@@ -5,8 +5,6 @@ until the response. Incomplete requests could fill the budget and wait for each 
 has the *turn*, and may exceed the budget. It loses the turn if it stalls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

@@ -19,8 +19,6 @@ Every line has all eleven `FIELDS`, with null for unknown values. `ev` is one of
 Values are strings. Checking is fastest if no value is written twice to the same key.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

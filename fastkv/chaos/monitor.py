@@ -1,7 +1,5 @@
 """Monitoring of a cluster during a run: its leader and the resource usage of its nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

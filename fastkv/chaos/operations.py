@@ -17,8 +17,6 @@ several keys. `decompose` converts both to single-key operations.
 incr treats a missing key as 0. The sum is stored as decimal text, which is what a get returns.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

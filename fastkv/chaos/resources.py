@@ -4,8 +4,6 @@ The check applies to runs of at least ten minutes, and compares the median of th
 The first quarter is warm-up.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 from collections import defaultdict

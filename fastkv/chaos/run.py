@@ -4,8 +4,6 @@ A run writes `history.jsonl`, `queues.jsonl`, `verdict.json`, `timeline.json` an
 with each node's log, configuration and data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

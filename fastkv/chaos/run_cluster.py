@@ -3,8 +3,6 @@
 Blocking calls run on threads, because the run's event loop carries the traffic between the nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Sequence

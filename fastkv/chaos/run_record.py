@@ -1,7 +1,5 @@
 """The observations of a run, which yield its verdict, timeline and chart. Times are relative to its start."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The schedule depends only on the seed. Each round injects all of the mode's faul
 absent for long. The first faults are fixed, so that even a short run includes the mode's main faults.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 That loses acknowledged writes, so it follows the checked history, and has its own writer and checks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -16,8 +16,6 @@ Shared by the commands:
 * `docgen/`: generates the man page and the reference documentation
 """
 
-from __future__ import annotations
-
 import difflib
 import importlib
 import os

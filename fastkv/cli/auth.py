@@ -1,7 +1,5 @@
 """`fastkv user`, `fastkv role` and `fastkv token`: access control."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import sys

@@ -3,8 +3,6 @@
 If a node refuses or fails during the transfer, the next node starts a new backup.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import replace

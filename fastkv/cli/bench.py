@@ -1,7 +1,5 @@
 """`fastkv bench`: runs the compiled load generator against the leader."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """`fastkv cert`: certificates for development and for clusters without their own certificate authority (CA)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

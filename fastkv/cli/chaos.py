@@ -1,7 +1,5 @@
 """`fastkv chaos`: fault injection on a real cluster, and linearizability checks of client histories."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

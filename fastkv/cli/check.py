@@ -1,7 +1,5 @@
 """`fastkv check` and `fastkv repair`: verify and repair a stopped node's data directory."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

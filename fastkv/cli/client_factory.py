@@ -1,7 +1,5 @@
 """Creates clients with the TLS options (`--ca`, `--cert`, `--key`) and the user's credentials."""
 
-from __future__ import annotations
-
 import functools
 import os
 import ssl

@@ -1,7 +1,5 @@
 """`fastkv cluster`: start and stop a local cluster, or show the status of any cluster."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """`fastkv completion`: shell completion scripts."""
 
-from __future__ import annotations
-
 import click
 
 from fastkv.cli.scope import Scope, shard_scope

@@ -1,7 +1,5 @@
 """`fastkv config`: validate and print a node's configuration without starting it, or change a running cluster's."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

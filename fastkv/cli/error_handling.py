@@ -4,8 +4,6 @@ An error caused by the user, a file, a disk or a closed pipe is printed without 
 bug keeps its traceback.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import errno

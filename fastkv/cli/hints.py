@@ -4,8 +4,6 @@ Every code is listed so that a test can detect a missing one. The hint is empty 
 what to do. docs/failures.md describes each code.
 """
 
-from __future__ import annotations
-
 from fastkv.codec import MAX_KEY_BYTES
 
 SAFE_TO_RETRY = "nothing was done, so it is safe to retry"

@@ -1,7 +1,5 @@
 """Formats items as JSON fields or text lines, with their remaining TTLs."""
 
-from __future__ import annotations
-
 import codecs
 import sys
 import time

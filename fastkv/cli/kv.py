@@ -1,7 +1,5 @@
 """Key-value commands: `fastkv get`, `mget`, `put`, `del`, `scan`, `cas`, `incr` and `append`."""
 
-from __future__ import annotations
-
 import sys
 from typing import BinaryIO
 

@@ -1,7 +1,5 @@
 """`fastkv lease`: TTLs that are shared by several keys."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

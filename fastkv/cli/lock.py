@@ -1,7 +1,5 @@
 """`fastkv lock` and `elect`: run a command on one machine at a time."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Protocol

@@ -5,8 +5,6 @@ most of its TTL, the group gets SIGTERM, then SIGKILL before the lease expires. 
 the group is killed when a watch reports that the holder's key was deleted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """`fastkv man`: the manual, generated from the commands."""
 
-from __future__ import annotations
-
 import click
 
 from fastkv.cli.scope import Scope, shard_scope

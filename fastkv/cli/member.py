@@ -1,7 +1,5 @@
 """`fastkv member` and `fastkv leader`: membership changes and leadership transfer."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

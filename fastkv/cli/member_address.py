@@ -1,7 +1,5 @@
 """Checks the address that `member add` or `member update` is about to record. The cluster accepts any."""
 
-from __future__ import annotations
-
 from fastkv.cli.node_identity import Identity, identify
 from fastkv.client.addresses import Address
 from fastkv.errors import ChangeRefused, ProtocolError, Unavailable, WrongCluster

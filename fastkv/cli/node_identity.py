@@ -1,7 +1,5 @@
 """Finds out which node answers at an address, before a command changes something on the strength of that address."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

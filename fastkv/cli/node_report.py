@@ -1,7 +1,5 @@
 """Prints a report that has a part for each node, for each shard that --endpoints and --shard select."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

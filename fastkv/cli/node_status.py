@@ -1,7 +1,5 @@
 """Queries each node of a cluster over the binary protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence

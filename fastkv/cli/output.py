@@ -1,7 +1,5 @@
 """Command output: exit statuses, errors with hints, JSON, tables and progress bars."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import enum

@@ -1,7 +1,5 @@
 """Parses key and value arguments, which are data even if they look like options."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import os

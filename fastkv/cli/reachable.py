@@ -1,7 +1,5 @@
 """Finds out whether a command reaches a cluster's nodes at their peer addresses, or only at the advertised ones."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Declares what a command covers in a sharded deployment. `shard_choice` acts on the declaration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

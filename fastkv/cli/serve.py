@@ -1,7 +1,5 @@
 """`fastkv serve`: runs one node."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

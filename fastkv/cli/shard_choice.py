@@ -1,7 +1,5 @@
 """Finds the shard that --endpoints and --shard select, for the commands that cover one shard, and names it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import NamedTuple

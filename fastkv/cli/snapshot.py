@@ -1,7 +1,5 @@
 """`fastkv snapshot`: save, verify and restore backups."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """`fastkv quota` and `fastkv defrag`: limiting the data, and returning unused space to the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """Shows the progress of an offline command on standard error, one stage at a time."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

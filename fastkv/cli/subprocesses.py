@@ -1,7 +1,5 @@
 """Child processes: their environment variables and their termination."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

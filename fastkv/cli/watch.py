@@ -1,7 +1,5 @@
 """`fastkv watch`: prints changes to keys, or runs a command for each change."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import select

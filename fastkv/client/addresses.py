@@ -1,7 +1,5 @@
 """Parsing of node addresses: `host:port`, `[v6]:port`, and lists of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

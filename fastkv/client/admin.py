@@ -1,7 +1,5 @@
 """Cluster administration calls: members, leadership, status and the Raft log."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

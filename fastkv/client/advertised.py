@@ -6,8 +6,6 @@ ones. The other kind remains as a fallback, because one deployment has clients o
 A client uses only the sites that its endpoints lead to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 

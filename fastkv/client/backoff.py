@@ -1,7 +1,5 @@
 """Exponential backoff with jitter, so that retries neither overload a struggling cluster nor arrive in step."""
 
-from __future__ import annotations
-
 import random
 
 

@@ -5,8 +5,6 @@ caller's write buffer, with blocking calls on a socket that is detached from the
 resumed, because another node would send a different backup.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

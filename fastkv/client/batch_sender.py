@@ -4,8 +4,6 @@ Normally a batch costs little more than a single request. A request whose respon
 individually, like any other request; a write keeps its sequence number.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Bulk calls that pipeline many separate reads or writes. Write errors are reported per key."""
 
-from __future__ import annotations
-
 import asyncio
 import warnings
 from collections import deque

@@ -16,8 +16,6 @@ For the same reason, the client sends no write while the cluster has no leader. 
 outcome would be unknown if the caller timed out. The client sends a read first, and the write once that succeeds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -7,8 +7,6 @@ key and a value until its response arrives, even in a `gather` of a hundred thou
 If no other request is in flight, a request is sent directly, which is faster for a single one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from itertools import islice

@@ -7,8 +7,6 @@ The queue may hold a hundred thousand requests, and the garbage collector repeat
 A waiter is therefore only a future, which the request awaits directly.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

@@ -7,8 +7,6 @@ A request counts as *sent* once its bytes are passed to the transport. This dete
 write that was never sent was certainly not applied, but a write that was sent may have been.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -4,8 +4,6 @@ A host name may resolve to several addresses, some of which are unreachable or l
 process. DNS may not respond at all. None of this may delay a caller beyond its timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace

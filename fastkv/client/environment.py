@@ -1,7 +1,5 @@
 """Reads the connection settings that the command line takes from the environment, for `from_env=True`."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from pathlib import Path

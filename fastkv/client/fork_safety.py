@@ -4,8 +4,6 @@ Each descriptor is replaced with /dev/null instead of being freed, because the i
 descriptor number.
 """
 
-from __future__ import annotations
-
 import os
 import weakref
 from typing import Protocol

@@ -4,8 +4,6 @@ A vanished host or a stopped process does not close its connections. While respo
 therefore sent a PING, which it answers immediately however busy it is. Continued silence means that it is dead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

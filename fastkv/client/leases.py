@@ -1,7 +1,5 @@
 """Leases: a renewable TTL that many keys can share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Coroutine

@@ -5,8 +5,6 @@ Python can run a signal handler between any two bytecodes of the main thread. An
 plain lock, which is implemented in C and cannot be interrupted halfway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Creates the event loop for code that runs the client on its own loop, using uvloop if it is installed."""
 
-from __future__ import annotations
-
 import asyncio
 from importlib.util import find_spec
 

@@ -1,7 +1,5 @@
 """Validates and encodes arguments, decodes responses, and maps error statuses to exceptions."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A scan that covers all shards, in key order. Each shard's keys come from one view, but the views are independent."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Atomic multi-key reads and range deletes. Ranges that are too large for one command are deleted in chunks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 

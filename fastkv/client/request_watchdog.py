@@ -5,8 +5,6 @@ The client stays with a node while it answers some requests. If it answers none 
 that long, the client switches to another node, if it knows one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The result and argument types of the client API."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The retry state of one request."""
 
-from __future__ import annotations
-
 from fastkv.client.connection import Reply
 from fastkv.client.transport_errors import ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Status

@@ -1,7 +1,5 @@
 """Bulk calls whose keys may be on several shards. Each shard's part runs concurrently."""
 
-from __future__ import annotations
-
 from fastkv.client.batch_sender import BatchReader, BatchWriter
 from fastkv.client.bulk_writes import BulkWriter, EncodedPairs, RemainingTimeout, WriteTally, read_all
 from fastkv.client.results import Item

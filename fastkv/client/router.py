@@ -4,8 +4,6 @@ A write is retried on the shard that it was first sent to, until that shard has 
 nothing was done, sends it to another. So it is applied once, also during a split.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress

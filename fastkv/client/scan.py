@@ -7,8 +7,6 @@ even if it has switched to another node for other requests. If that node is unre
 request to it. If the view has expired, the scan raises CursorExpired instead of continuing in a different state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace

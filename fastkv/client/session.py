@@ -8,8 +8,6 @@ exceed the first limit. The second limit may evict an idle session. If a write i
 evicted, its outcome is unknown; only then can a retry not determine it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable

@@ -1,7 +1,5 @@
 """The settings shared by all parts of a client."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from fastkv.client.tls import ClientTls

@@ -1,8 +1,7 @@
 """Decorators that copy a signature, for type checkers, editors and `help()`."""
 
-from __future__ import annotations
-
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from typing import Any, Concatenate
 
@@ -21,6 +20,7 @@ def init_signature_from[**P](
 
 def _copy_signature(function: Callable[..., Any], source: Callable[..., object]) -> Any:
     """Give `function` the parameters of `source`, keeping its own return annotation."""
-    return_annotation = inspect.signature(function).return_annotation
-    function.__signature__ = inspect.signature(source).replace(return_annotation=return_annotation)  # type: ignore[attr-defined]
+    # An annotation may name a class that is not defined yet.
+    own, copied = (inspect.signature(each, annotation_format=Format.FORWARDREF) for each in (function, source))
+    function.__signature__ = copied.replace(return_annotation=own.return_annotation)  # type: ignore[attr-defined]
     return function

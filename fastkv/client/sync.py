@@ -8,8 +8,6 @@ A forked child has only the thread that forked, so the client resets itself ther
 connections and session, and leaves those of the parent untouched.
 """
 
-from __future__ import annotations
-
 import os
 import warnings
 import weakref

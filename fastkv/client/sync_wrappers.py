@@ -1,7 +1,5 @@
 """Blocking wrappers for scans, transactions, watches and leases."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator
 from types import TracebackType

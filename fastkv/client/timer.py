@@ -1,7 +1,5 @@
 """A timer that reports how late it fires, so that a stall of this process is not blamed on a node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Builds a client's TLS context and credentials from its arguments."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Transactions: conditions, steps and their results."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Coroutine, Generator
 from operator import index

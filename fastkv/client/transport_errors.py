@@ -3,8 +3,6 @@
 `ConnectionLostError` and `DeadlinePassedError` are internal: `cluster` converts them to public exceptions.
 """
 
-from __future__ import annotations
-
 from fastkv.errors import NotDone
 
 

@@ -1,7 +1,5 @@
 """Watches, which deliver every change exactly once and in order, across reconnects and node failures."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import weakref
@@ -127,4 +125,3 @@ def watch_request(key: Text | None, prefix: Text | None, after: int | None, prev
         return WatchRequest(key_bytes(key), None, after, prev)
     start = key_bytes(prefix or b"", bound=True)
     return WatchRequest(start, prefix_end(start), after, prev)
-

@@ -4,8 +4,6 @@
 change is lost or duplicated when a connection or a node fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

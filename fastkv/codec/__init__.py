@@ -6,8 +6,6 @@ modules of this package, except `record`, are the pure-Python implementation; `t
 with the compiled one.
 """
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING
 

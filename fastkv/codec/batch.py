@@ -1,7 +1,5 @@
 """Requests that are sent together, and their responses: the pure-Python version of `_core/client/batch.pyx`."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any

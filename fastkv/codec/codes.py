@@ -1,7 +1,5 @@
 """The client's protocol constants. Generated from `_core/codes.pxd` by scripts/codes.py; do not edit."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -1,7 +1,5 @@
 """Bodies of write requests: the pure-Python version of `_core/log/command.pyx`, which describes the layout."""
 
-from __future__ import annotations
-
 import operator
 import struct
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Keys and values as printable text: the pure-Python version of `_core/client/escape.pyx`."""
 
-from __future__ import annotations
-
 from fastkv.codec.items import page_header, row_offsets
 
 

@@ -1,7 +1,5 @@
 """Frames of the binary protocol: the pure-Python version of `_core/frontend/frames.pyx`."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Items decoded from responses: the pure-Python version of `_core/client/items.pyx`."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

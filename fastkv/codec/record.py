@@ -1,7 +1,5 @@
 """The layout of a record, in the store and in responses. Used with both the compiled and the pure-Python codec."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 

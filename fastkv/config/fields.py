@@ -1,7 +1,5 @@
 """Helpers that declare a setting: a field of a frozen dataclass, with a default and a `Rule`."""
 
-from __future__ import annotations
-
 import dataclasses
 from dataclasses import field
 

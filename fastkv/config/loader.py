@@ -4,8 +4,6 @@ Every error is a `ConfigError` that names the source (file and line, variable or
 allowed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import re

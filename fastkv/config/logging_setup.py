@@ -7,8 +7,6 @@ warnings and uncaught exceptions are logged in the same format, so that a collec
 Logging never blocks; see `nonblocking_stream`.
 """
 
-from __future__ import annotations
-
 import atexit
 import datetime
 import json

@@ -4,8 +4,6 @@ The default budget is the machine's RAM, the limit of the node's cgroup, or what
 Most parts reach their usual size at 2 GiB, and do not grow beyond it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

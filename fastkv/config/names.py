@@ -1,7 +1,5 @@
 """Finds a setting by its name in Redis or Valkey, or by another spelling of its own name."""
 
-from __future__ import annotations
-
 import re
 
 from fastkv.config.fields import rules

@@ -4,8 +4,6 @@ Scalars in a file are also read as text, because YAML 1.1 would convert them fir
 to false. Here a leading zero does not mean octal, and each setting interprets its own text.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import unicodedata

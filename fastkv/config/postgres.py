@@ -1,7 +1,5 @@
 """Recognizes a PostgreSQL connection string in a setting that takes only one part of it."""
 
-from __future__ import annotations
-
 import re
 
 CONNECTION_STRING_ERROR = (

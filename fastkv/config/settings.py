@@ -7,8 +7,6 @@ Each setting that can appear in the file has a `Rule` (see `parsers`) with its a
 loader, the error messages and docs/configuration.md all use that rule, so they cannot disagree.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Checks that involve several settings, and the record of each setting's source."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import ipaddress

@@ -4,8 +4,6 @@ The YAML is composed, not loaded: each node keeps its position, duplicate keys a
 only strings, lists and mappings. `parsers` interprets the strings.
 """
 
-from __future__ import annotations
-
 import codecs
 import difflib
 import re

@@ -1,7 +1,5 @@
 """Writes imported entries to the cluster in batches, skips unchanged keys, and counts the results."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

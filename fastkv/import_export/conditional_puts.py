@@ -1,7 +1,5 @@
 """Groups concurrent conditional puts into transactions, because the client batches only unconditional ones."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple
 

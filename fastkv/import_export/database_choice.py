@@ -1,7 +1,5 @@
 """Decides which databases of an import's source are read, and where their keys go."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 

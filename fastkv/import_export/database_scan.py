@@ -1,7 +1,5 @@
 """Reads the keys with a prefix from one database, or from all databases at one revision."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Finds the stored keys that an import's source does not have, and reports or deletes them."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from array import array

@@ -1,7 +1,5 @@
 """The entries and errors that all import readers produce."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ They are stored as one document in the replicated state, and each change replace
 hashes of passwords and tokens, never the secrets.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace

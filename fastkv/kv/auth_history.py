@@ -15,8 +15,6 @@ same holds for the items of an entry: passwords, a user's roles, and a role's ra
 A user's passwords are an entry of their own, so that changing them does not compete with a change of its roles.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from itertools import groupby

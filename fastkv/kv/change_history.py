@@ -7,8 +7,6 @@ Readers of old changes share one loaded segment. In each iteration they ask for 
 loaded in ascending order, so any number of readers costs about one pass over the files.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

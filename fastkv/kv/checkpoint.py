@@ -5,8 +5,6 @@ little at first and all of it at the end. If it lags at full speed, writes are p
 the GIL to the store's thread so rarely that the memtable would fill up, and all writes would then stop for seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import length_hint
 

@@ -8,8 +8,6 @@ A checkpoint rewrites a page for each scattered change, so a large store waits u
 (docs/adr/0135). The memory, the disk and the time that a restart needs to replay the log limit that wait.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ ticket is done. All requests made during a fetch share the next one. An unbatche
 safe because it may be served from a later state.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Human-readable descriptions of log entries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Reads that take more than a slice of work. They run one at a time on a frozen state, while entries are applied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -8,8 +8,6 @@ Reads are generators that do about a millisecond of work per step. They yield No
 `RangeReaders.fetch` must load.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import OrderedDict
 from collections.abc import Callable, Generator

@@ -8,8 +8,6 @@ A cursor is `u64 view ID | u64 revision | u32 scan ID | last key`. View IDs star
 cursors from other nodes and from before its last restart.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from collections.abc import Callable

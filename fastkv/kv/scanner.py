@@ -1,7 +1,5 @@
 """Reads the pages of a scan from the applied state, or from an earlier revision."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from fastkv._core.internal_key import internal_key, internal_range, split_key

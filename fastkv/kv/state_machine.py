@@ -7,8 +7,6 @@ A long entry pauses while it is applied. Until it is complete, the state is inco
 replace it: see `is_applying`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 All keys are internal keys; see `_core/internal_key.pyx`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol

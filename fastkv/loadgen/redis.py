@@ -1,7 +1,5 @@
 """The load generator's handshake as a Redis client."""
 
-from __future__ import annotations
-
 import socket
 
 from fastkv.loadgen.tls import TlsSocket

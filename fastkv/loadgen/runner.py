@@ -4,8 +4,6 @@ A `Workload` defines the operations; the parameters of `run` define their number
 return the dictionary that `generator.pyi` describes.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack

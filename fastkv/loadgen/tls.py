@@ -4,8 +4,6 @@ Python's `ssl` objects need the interpreter for each read and write, which would
 connections are created through ctypes, and the generator calls OpenSSL directly.
 """
 
-from __future__ import annotations
-
 import _ssl
 import ctypes
 import socket

@@ -9,8 +9,6 @@ Ask the version that matters:
 A first version is a constant of `_core/codes.pxd` if compiled code needs it too.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv._core import codes

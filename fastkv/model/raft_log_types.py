@@ -3,8 +3,6 @@
 They are in a separate module so that neither package imports the other.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fastkv._core.log.entry import EntryBatch

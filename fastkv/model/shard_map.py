@@ -3,8 +3,6 @@
 A set of slots is an integer with one bit for each. In JSON it is text, such as "0-99,512".
 """
 
-from __future__ import annotations
-
 import json
 import re
 from binascii import crc_hqx

@@ -4,8 +4,6 @@ The voters of a cluster are all in one *site*. Each forced promotion of another 
 continues from that site's copy. A term contains its epoch, so whatever records or sends a term also names the epoch.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 DEFAULT_SITE: Final = "default"

@@ -3,8 +3,6 @@
 Anyone who has the CA key can issue a node certificate. Keep it on one well-administered machine, never on a node.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ The files are reloaded when they change, so certificates can be renewed without 
 certificate that they started with.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 Import this module only if TLS is used, because importing `cryptography` is slow.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ Event loops offer this only for the TCP handshake. Here the caller defines the a
 HELLO, because a hung process or a load balancer without backends also accepts connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable

@@ -4,8 +4,6 @@ A cluster can therefore switch to TLS without downtime, and a client that forget
 failed handshake.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

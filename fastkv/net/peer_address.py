@@ -1,7 +1,5 @@
 """Classifies a client's address: whether it is local, and which network it belongs to."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from ipaddress import IPv6Address, ip_address
 from typing import Any

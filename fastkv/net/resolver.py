@@ -6,8 +6,6 @@ block all others and delay process exit. Each lookup therefore has its own daemo
 that is in flight. If a lookup fails, the last result is used; this is safe because a peer must identify itself anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

@@ -1,7 +1,5 @@
 """A node's TLS configuration: the certificates that it presents, and how it authenticates its peers."""
 
-from __future__ import annotations
-
 import shlex
 import ssl
 from dataclasses import dataclass

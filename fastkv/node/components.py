@@ -1,7 +1,5 @@
 """The wiring of a node: creates its components, and passes each change of the applied state to those that follow it."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox

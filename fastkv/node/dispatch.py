@@ -1,7 +1,5 @@
 """Passes each frame from a peer to the part of a node that it is for."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv._core.codes import Opcode, Status

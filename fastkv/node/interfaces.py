@@ -1,7 +1,5 @@
 """A node's external interfaces and parameters, and the status that it receives from peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol

@@ -3,8 +3,6 @@
 `clocks.idle` decides how often it runs. Nothing that a client waits for may depend on it, except a retry.
 """
 
-from __future__ import annotations
-
 from fastkv.node.components import Components
 from fastkv.node.peers import Peers
 

@@ -8,8 +8,6 @@ A Raft message that arrives alone has nothing to be batched with, so it takes a 
 (docs/adr/0102).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A node's view of its peers: the events of its links, the statuses that it exchanges, and a new cluster's start."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv.node.components import Components

@@ -5,8 +5,6 @@ node has applied that entry, and the leader has counted the node's acknowledgeme
 round, whereas only a long one ends readiness, so that load, elections and long requests do not make it flap.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from fastkv.kv.state_machine import StateMachine

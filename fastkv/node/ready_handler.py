@@ -1,7 +1,5 @@
 """Executes Raft's `Ready` objects. The order of the steps is essential for safety; `raft.ready` explains why."""
 
-from __future__ import annotations
-
 from fastkv.node.components import Components
 from fastkv.node.peers import Peers
 from fastkv.raft import Leadership, Ready

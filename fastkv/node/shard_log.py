@@ -1,7 +1,5 @@
 """What sharding needs from a node's log. `service/shards` decides when."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ Health checks, metrics, the console, `/cluster/status` and log lines all use it.
 client's read or write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """The node's substitutes for missing capabilities. All others are in `service/upgrade/`, which a node cannot import."""
 
-from __future__ import annotations
-
 from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.redis.pending_batch import BlockedCommand, PendingBatch

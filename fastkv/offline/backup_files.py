@@ -1,7 +1,5 @@
 """Receives and verifies backup files. Receiving works in a client-only installation; `status` needs the server."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import tempfile

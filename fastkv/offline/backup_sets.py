@@ -10,8 +10,6 @@ Both JSON files are `{"shards": […]}`. Each element is a `Shard` with `backup`
 it, and `disks`, the disk IDs of its members.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

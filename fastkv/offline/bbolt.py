@@ -3,8 +3,6 @@
 Only the two meta pages have checksums, so every offset is checked, and keys must ascend.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Writes a new bbolt file from sorted items, a page at a time. `bbolt` reads the same format."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 from typing import BinaryIO

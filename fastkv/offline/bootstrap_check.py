@@ -5,8 +5,6 @@ bootstraps a second cluster acknowledges writes that its real cluster never sees
 refused if the data is found near the configured directory.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

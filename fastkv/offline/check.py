@@ -8,8 +8,6 @@ stored hash. Each corruption names the affected part, because that determines th
 * `copy`: a snapshot that is being sent or received, or the history. The current state does not depend on it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Names are relative, with at most one slash. The methods raise StorageError or OSError.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

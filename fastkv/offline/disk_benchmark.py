@@ -4,8 +4,6 @@ The real log writer appends and syncs in a preallocated file, like a segment. Th
 store's pages. The slowest sync determines the recommended Raft timeouts.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import tempfile

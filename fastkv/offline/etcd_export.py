@@ -3,8 +3,6 @@
 The snapshot has each key of database 0 under its last revision, and is compacted at the backup's revision.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import math

@@ -5,8 +5,6 @@ bucket `key` holds every uncompacted change under its revision, so a key's state
 file finds these changes and sorts them by key, in bounded memory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

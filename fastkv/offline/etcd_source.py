@@ -1,7 +1,5 @@
 """An etcd snapshot as the source of a restore. The state depends only on the file, not on the node or the time."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Opens and fills the store that a restore builds. No node uses it yet, so only its last commit must be consistent."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing

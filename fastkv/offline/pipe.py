@@ -4,8 +4,6 @@ Both are trees of pages that must be read out of order, and only their last byte
 are written to a file first, and then verified like any other file.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

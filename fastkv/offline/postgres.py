@@ -1,7 +1,5 @@
 """Checks the PostgreSQL tables of a stopped or starting node, and rebuilds a lost store from them."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Iterator

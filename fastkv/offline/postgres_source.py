@@ -1,7 +1,5 @@
 """A node's schema in PostgreSQL as the source of a restore: the state of its last checkpoint."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ That is safe, because it has acknowledged no entry of the new epoch, and keeps i
 leaves a marker and restarts, so a crash at any step continues at the next start.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

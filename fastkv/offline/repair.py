@@ -13,8 +13,6 @@ What a node may lose depends on what it has promised to its peers (docs/adr/0010
 After a crash at any step, the node either refuses the directory or can safely start with it.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -108,5 +106,3 @@ def _store_identity(report: CheckReport) -> dict[str, object]:
     """Return the cluster and node ID from the store; empty if it has none."""
     cluster, _, node_id = report.store.identity.decode(errors="replace").partition("\0")
     return {"cluster": cluster, "node_id": node_id} if node_id else {}
-
-

@@ -1,7 +1,5 @@
 """Applies log entries to the store that a restore builds, with the regular state machine and in bounded memory."""
 
-from __future__ import annotations
-
 import queue
 from collections.abc import Callable, Iterable
 from pathlib import Path

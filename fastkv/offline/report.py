@@ -1,7 +1,5 @@
 """Describes a stopped node's data directory for `check` and `repair`: its content, corruption and repair plan."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

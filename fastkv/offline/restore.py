@@ -18,8 +18,6 @@ The directory is built under a temporary name and renamed once it is durable, so
 that a node would start from.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

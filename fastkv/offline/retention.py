@@ -4,8 +4,6 @@ Only files and sets with generated names are considered, and only those of the c
 Other clusters may share the destination and the archive, even under the same name (`storage.lineage`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import UTC, datetime, timedelta

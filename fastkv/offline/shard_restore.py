@@ -1,7 +1,5 @@
 """Marks a restored shard, so that it does not take the place of the cluster that it was copied from."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fastkv._core.state.shards.shard_state import POSITION_KEY, RECORD_KEY, ShardState

@@ -4,8 +4,6 @@ A backup has only the entries that were known to be committed. A follower learns
 majority is lost, so its log can hold acknowledged writes after its commit index. The whole log is therefore restored.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads pages of a stopped node's log from its files, without changing them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -5,8 +5,6 @@ confirms no read, extends no lease and commits nothing. It counts only for `busy
 message, so a stuck member cannot block the cluster.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

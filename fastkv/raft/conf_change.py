@@ -9,8 +9,6 @@ Once it is committed, the leader appends the second, after which only the new vo
 second entry, so a change completes even if the leader that started it fails.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Kind

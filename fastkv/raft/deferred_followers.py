@@ -13,8 +13,6 @@ Safety is unaffected: to Raft, this is a network that delays some messages. If a
 up to two ticks.
 """
 
-from __future__ import annotations
-
 from fastkv.raft.progress import REPLICATE, Progress
 
 

@@ -1,7 +1,5 @@
 """Elections: thesis 3.4 (voting), 3.6.1 (election restriction), 9.6 (pre-vote) and 4.2.3 (leader stickiness)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.model.sites import TERMS_PER_EPOCH

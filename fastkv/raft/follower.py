@@ -1,7 +1,5 @@
 """The follower's handling of messages from the leader (thesis 3.5, paper 5.3)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.model.raft_log_types import Segment

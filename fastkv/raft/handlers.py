@@ -1,7 +1,5 @@
 """The dispatch of `Raft.step`: one handler for each message kind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

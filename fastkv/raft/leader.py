@@ -1,7 +1,5 @@
 """The leader: replication (thesis 3.5, pipelined as in 10.2.1), the commit rule (3.6.2), check-quorum (6.2)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv._core.log.entry import BatchBuilder, EntryBatch

@@ -11,8 +11,6 @@ machine is suspended. The lease is checked after the state for a read is fixed, 
 read is harmless.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 

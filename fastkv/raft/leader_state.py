@@ -4,8 +4,6 @@ Keeping it in one object ensures that none of it leaks into a later term. The lo
 `leader_transfer` and `conf_change`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ revokes its lease for the rest of the term: the lease relies on stickiness, whic
 even if it arrives late.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.raft import leader

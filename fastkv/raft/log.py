@@ -7,8 +7,6 @@ segments are consecutive, terms never decrease, and entries that are not yet dur
 Because terms never decrease, every term lookup is a binary search.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Final, Protocol

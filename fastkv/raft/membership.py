@@ -11,8 +11,6 @@ proposed. An entry takes effect as soon as it is in a member's log, committed or
 truncated.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace

@@ -16,8 +16,6 @@ Kinds are plain ints, so dispatch is one table lookup. The meaning of a field de
 | SNAPSHOT | the sender's last compacted entry | | | |
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv.model.raft_log_types import Segment

@@ -7,8 +7,6 @@
   fetches a snapshot.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

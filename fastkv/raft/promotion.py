@@ -9,8 +9,6 @@ It follows the leader only if it can do so without dropping entries. Otherwise i
 nothing, and waits for an operator to save its changes and to empty it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.model.sites import Promotion, next_epoch

@@ -4,8 +4,6 @@ In a joint configuration (thesis 4.3), a decision needs majorities of both the n
 the old voters, and is empty at all other times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ The logic of each role is in its own module (`election`, `follower`, `leader`), 
 has what all roles share: terms (thesis 3.3), role changes and the next `Ready`.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Iterable, Mapping

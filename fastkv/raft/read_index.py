@@ -11,8 +11,6 @@ Requests and replies between nodes may be lost, and the requester retries with a
 bounded. A node's later request subsumes its earlier ones, because an index confirmed after them is valid for them too.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from fastkv.raft import quorum

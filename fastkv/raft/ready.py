@@ -12,8 +12,6 @@
 When the write of step 1 is durable, call `Raft.persisted(index, term)` with its last entry.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv.model.raft_log_types import HardState, Segment

@@ -5,8 +5,6 @@ follower's node fetches a snapshot from any member, makes it durable, and then c
 therefore fail, resume or change its source without affecting Raft.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.raft import follower, promotion

@@ -1,7 +1,5 @@
 """Roles, errors and parameters of the Raft core."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Tracks log writes that are not yet durable, and which of their entries are still in the log."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from fastkv.model.raft_log_types import Segment

@@ -1,7 +1,5 @@
 """Redis' CRC-64. A node runs the same table through a compiled loop, in `_core/redis/helpers/rdb_writer.pyx`."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import BinaryIO
 

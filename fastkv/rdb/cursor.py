@@ -1,7 +1,5 @@
 """The primitives of the Redis RDB format: lengths and strings, which may be compressed with LZF."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from typing import BinaryIO

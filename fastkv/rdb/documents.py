@@ -4,8 +4,6 @@ A module's value is its ID, and then fields that each start with their type. Enc
 Encoding 4, since Redis 8.8, has CBOR, with the typed arrays of RFC 8746. The decoders raise one of `INVALID_DATA`.
 """
 
-from __future__ import annotations
-
 import json
 import string
 import struct

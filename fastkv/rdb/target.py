@@ -1,7 +1,5 @@
 """The server that will load an RDB file or a payload, as far as that changes the encoding (docs/adr/0090)."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -13,8 +13,6 @@ delivery count` |
 The decoders raise one of INVALID_DATA. They do not detect duplicate elements.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ It opens the log, the store and the state machine, and connects them to Raft and
 sockets and the event loop.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -4,8 +4,6 @@ A thread owns an extra connection to the peer. The stalled loop may hold the GIL
 frames in advance, and compiled code sends them.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import ssl

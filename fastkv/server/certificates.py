@@ -1,7 +1,5 @@
 """Loads the TLS certificates named in the configuration."""
 
-from __future__ import annotations
-
 import ssl
 
 from fastkv.config import OFF, NodeConfig

@@ -4,8 +4,6 @@ Each connection has its own limits, but a thousand of them can still exhaust the
 time, so that happens only while the process is near its budget.
 """
 
-from __future__ import annotations
-
 import logging
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Connects the clients of all APIs to the diagnostics: the list of clients, the slow log, and their limits."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Detects CPU contention from the time that the event loop's thread spent waiting in the kernel's run queue."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 CONTENTION_THRESHOLD = 0.03

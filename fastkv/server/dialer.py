@@ -6,8 +6,6 @@ run concurrently (`net.happy_eyeballs`), but HELLOs do not: a peer keeps only th
 HELLO would close the first link.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

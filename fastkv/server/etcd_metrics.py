@@ -1,7 +1,5 @@
 """A node's metrics under etcd's names, for the alerts and the dashboard of etcd's mixin, as in kube-prometheus."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from prometheus_client import CollectorRegistry, generate_latest

@@ -4,8 +4,6 @@ The usual soft limit of 1,024 is far below the hard limit, for the sake of progr
 use select, so it raises the soft limit.
 """
 
-from __future__ import annotations
-
 import logging
 import resource
 from bisect import bisect_right

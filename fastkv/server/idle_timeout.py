@@ -1,7 +1,5 @@
 """Closes Redis connections that are idle for longer than `server.redis_timeout_s`, like `timeout` in Redis."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

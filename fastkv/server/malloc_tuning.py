@@ -4,8 +4,6 @@ By default, glibc returns blocks as small as a few hundred KiB. A 1 MB value is 
 each copy would use new pages that the kernel must zero first. That would take most of the event loop's time.
 """
 
-from __future__ import annotations
-
 import ctypes
 
 KEPT_BYTES = 64 << 20

@@ -7,8 +7,6 @@ scrape, so metrics cost an operation only an addition or two.
 * `NodeMetrics` renders those together with the request metrics of the APIs (`service.request_metrics`).
 """
 
-from __future__ import annotations
-
 import math
 import platform
 from collections import Counter

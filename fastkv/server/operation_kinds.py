@@ -1,7 +1,5 @@
 """Which values of the `op` label are reads and writes of data, and which values of `code` are faults."""
 
-from __future__ import annotations
-
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.etcd import metrics as etcd_metrics
 from fastkv.api.redis import server as redis_server

@@ -5,8 +5,6 @@ members, and a browser needs to reach only that node. Reports contain counters i
 rate from two readings, and a lost report does no harm.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping

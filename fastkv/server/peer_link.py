@@ -16,8 +16,6 @@ Each link is pinged once a second on the heartbeat connection, so the round-trip
 sees. Raft does not use it. Commands about Redis clients skip a peer whose ping is overdue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

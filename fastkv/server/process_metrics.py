@@ -4,8 +4,6 @@ The collector of prometheus-client lists /proc/self/fd to count open files. With
 the event loop for longer than all other metrics together. Since Linux 6.2, stat(2) returns the count directly.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Iterable, Iterator

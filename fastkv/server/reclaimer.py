@@ -1,8 +1,6 @@
 """Returns disk space to the file system: on request, when most of the store's file is unused, and when the log is idle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

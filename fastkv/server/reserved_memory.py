@@ -4,8 +4,6 @@
 its own that never shrinks.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 

@@ -5,8 +5,6 @@ without the GIL), WAL segment preparation, checkpoints, reads of cold records, a
 waits for them. One more thread per peer sends BUSY while the loop is stalled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

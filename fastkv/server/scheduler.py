@@ -1,7 +1,5 @@
 """Schedules a node on the event loop: when it is woken, on ticks, and when log writes become durable."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The connections on which a node sends its clients' requests to other shards, each with one client's identity."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import OrderedDict

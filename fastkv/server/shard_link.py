@@ -1,7 +1,5 @@
 """A node's connection to another shard. It is an ordinary client's, with the node's certificate and `shards.user`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from functools import partial

@@ -1,7 +1,5 @@
 """The metrics of a sharded cluster. An ordinary one reports them as 0."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fastkv.model.shard_map import ShardStage

@@ -5,8 +5,6 @@ SIGHUP conventionally requests a reload. There is nothing to reload, because log
 changes settings. So the signal is ignored instead of stopping a node by mistake.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 

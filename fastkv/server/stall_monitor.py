@@ -1,7 +1,5 @@
 """Measures event-loop stalls as the lateness of a periodic timer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

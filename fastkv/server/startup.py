@@ -1,7 +1,5 @@
 """Process startup: imports the server modules while the store is verified in the background."""
 
-from __future__ import annotations
-
 import gc
 
 from fastkv.config import NodeConfig

@@ -4,8 +4,6 @@ systemd names a datagram socket in NOTIFY_SOCKET, and each datagram has lines su
 enough to need no library. If the variable is not set, nothing is sent.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

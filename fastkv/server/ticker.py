@@ -8,8 +8,6 @@ A busy node has one timer per tick, and an idle node has one timer for many tick
 the elapsed ticks: call `count` before the node handles an event, and `reschedule` afterwards.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final, Protocol

@@ -9,8 +9,6 @@ contexts of the writes that have started and were not yet forwarded. The leader 
 it when it sends the results.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 import threading

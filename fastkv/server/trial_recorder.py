@@ -3,8 +3,6 @@
 Requests on keys are never inspected: a timer reads the counters that the metrics need anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -5,8 +5,6 @@ other nodes know the member. A node sends its addresses to its peers in its stat
 describe only itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

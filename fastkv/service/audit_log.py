@@ -1,7 +1,5 @@
 """The audit log (logger `fastkv.audit`): the user, request and outcome of each administrative change."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from typing import Any

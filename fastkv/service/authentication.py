@@ -5,8 +5,6 @@ On every API, credentials have the form of an HTTP `Authorization` header: a nam
 cached by a keyed hash, so a connection pool pays that cost only once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -8,8 +8,6 @@
 A replicated time would be copied into each standby and each restored cluster, which have no backup of their own yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

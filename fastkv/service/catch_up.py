@@ -1,7 +1,5 @@
 """A read round that never fails, for answers that should include acknowledged writes but must not need a majority."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

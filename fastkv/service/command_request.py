@@ -1,7 +1,5 @@
 """A request for the Redis engine, and its result."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fastkv._core.frontend.replies import Sink

@@ -4,8 +4,6 @@ The binary API passes these bytes through. Every other API uses `KeyValueService
 `db` selects the database of a request, and must be below `limits.databases`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge

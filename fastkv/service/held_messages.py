@@ -5,8 +5,6 @@ script published, or to a user whose removal was acknowledged before the message
 during one read round share the next round.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

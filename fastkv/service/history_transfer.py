@@ -4,8 +4,6 @@ The node fetches the segment with its oldest revision, and then the one before t
 every moment, and a restart simply continues. It serves requests meanwhile; only readers of the missing changes wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -9,8 +9,6 @@ FUTURE_REVISION. A write fails with NO_LEADER, OVERLOADED, NO_SPACE or SHUTTING_
 have been applied. Any request can be invalid or denied; a database must be below `limits.databases`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

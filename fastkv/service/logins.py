@@ -4,8 +4,6 @@ A token is random. The cluster stores a digest of it and of the password's hash,
 user, and a backup reveals neither. A node that sees a token in use extends it through the log. See docs/adr/0077.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable

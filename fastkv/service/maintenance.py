@@ -7,8 +7,6 @@
 | `{"do": "defrag"}` | `Defragmented`, with the node's ID |
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any, TypedDict

@@ -5,8 +5,6 @@ Only the receiver can tell whether a broken link has lost messages in flight. So
 has the number of messages sent so far. Reports are not acknowledged, because a new link repeats the last one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ The APIs know nothing of Raft, and the node knows nothing of HTTP or RESP. An AP
 typed requests of `NodeService.kv`, and their results back. Everything here runs on the node's event loop.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ They bypass the log and the leader. A request is sent once. A peer is skipped if
 or has stopped answering pings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

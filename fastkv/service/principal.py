@@ -1,7 +1,5 @@
 """The authenticated identity that accompanies every request from the API to the node."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Rate and concurrency limits per user or per client address."""
 
-from __future__ import annotations
-
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.request_metrics import RequestStats
 

@@ -4,8 +4,6 @@ Each method calls `done` exactly once, with the engine's reply or a `Failure`, a
 failures are those of `key_value.py`, and PRECONDITION_FAILED if a watched key has changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

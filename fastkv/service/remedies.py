@@ -1,7 +1,5 @@
 """What an operator should do about each kind of problem that a node reports. docs/failures.md has the details."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from fastkv.node.replication import snapshot_attempts

@@ -4,8 +4,6 @@
 reads the counters of the compiled connections.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections import Counter

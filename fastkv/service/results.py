@@ -4,8 +4,6 @@ A result that can be large (`Page`, `TxnResult`, `Events`, `Leases`) keeps its e
 it is iterated, so that an API can spread the work over several event-loop iterations.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ All pages of a scan come from one view, which one node holds. A load balancer ma
 another node. So a cursor names its node, and any other node fetches the page from there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads of ranges: the pages of a scan, on whichever node has its view, and the wait before an etcd range."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

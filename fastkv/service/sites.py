@@ -1,7 +1,5 @@
 """The requests about sites that one node executes without a leader. `site_switch` is a change of the membership."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

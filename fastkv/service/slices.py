@@ -4,8 +4,6 @@ All such work shares one slice of time in each iteration. Each task does one ste
 The slice shrinks by the time that the rest of the iteration takes, including the node's fibers (docs/adr/0074).
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """What a node reports about itself and its cluster: the bodies of the status, health and log requests."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Each node counts its own clients' requests. `server/trial_recorder.py` decides when, and keeps the record on disk.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Mapping

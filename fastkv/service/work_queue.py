@@ -4,8 +4,6 @@ Each kind of request has its own slots and its own queue, so a report never wait
 take turns within the slice of `slices.py`. Those with large results also wait while memory is short.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -16,8 +16,6 @@ A new data directory starts a new run, and so does a gap between the archive and
 written, the log grows and `LogArchive.problem` reports the error.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

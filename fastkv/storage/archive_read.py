@@ -3,8 +3,6 @@
 Only entries that are known to be committed are used. The commit index comes from the records and from the `times` file.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ The node's clock may have been wrong for a while, and nothing proves which of it
 has an entry only if the clock's readings, and the last setting of each boot, agree on it (docs/adr/0124).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Reads whose backup a file is from its records, without the extension modules."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple

@@ -7,8 +7,6 @@ The JSON has the snapshot's checksum and length, so truncation or corruption is 
 A file gets its final name only after it is complete, verified and synced. It never overwrites another file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import mmap

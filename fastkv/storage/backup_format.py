@@ -1,7 +1,5 @@
 """The trailer and naming of backup files: the part of `backup_file` that needs neither Linux nor the extensions."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -9,8 +9,6 @@ node's identity record, because a large meta record precedes its leaf. A value t
 record merely starts the tail early.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
 from typing import BinaryIO

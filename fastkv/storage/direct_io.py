@@ -7,8 +7,6 @@ On a file system without O_DIRECT, writes go through the cache with a sync after
 any file would flush all dirty pages, and a node's log would wait for them.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

@@ -22,8 +22,6 @@ peers do not accept it as the same member (see `node.cluster.peer_identities`). 
 the node started by joining a cluster or from a restore.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

@@ -4,8 +4,6 @@ An unreadable file looks corrupt, and an unlistable directory looks empty. A rep
 a start would create a new log next to the old one.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import pwd

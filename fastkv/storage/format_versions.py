@@ -13,8 +13,6 @@ Integrity is verified later, by the code that reads each file.
 | store/data.mdb and snapshots | `format` in fastkv's meta record | its checksum is valid |
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -6,8 +6,6 @@ process, and the next start recovers from what is on disk. A *write* that fails 
 was acknowledged, and space may become available.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -8,8 +8,6 @@ Ages do not depend on the wall clock, because a wrong one would drop everything.
 from a steady clock, which each start continues from the newest file. The time between the two does not count.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import queue

@@ -7,8 +7,6 @@ A segment is a sequence of *runs* of whole revisions, each continuing the previo
 The checksum is xxh3_64 of the rest of the run. `_core/state/changes/history.pxd` defines the changes.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from pathlib import Path

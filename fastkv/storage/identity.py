@@ -4,8 +4,6 @@ Its fields are `format`, `cluster`, `node_id`, `disk`, `joins`, `restored` and `
 Later formats must keep `format` and `checksum` unchanged, so that a newer file can be distinguished from a corrupt one.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The interfaces of the log store and of its disk. The interface of the state machine's store is in `kv.store`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Tells clusters with the same name apart, by the disk IDs of their members."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

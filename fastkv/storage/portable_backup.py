@@ -5,8 +5,6 @@ its meta record is intact and matches the announcement. Recomputing the state ha
 code. The node does that before it sends the backup, and `fastkv snapshot status` and `restore` do it again.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import tempfile

@@ -5,8 +5,6 @@ it contains. A node needs to know that before it replaces the old cluster's tabl
 ask each node which backup it holds.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

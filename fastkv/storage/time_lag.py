@@ -4,8 +4,6 @@ It has one line: the lag in milliseconds, a space, and the xxh3_64 of that text 
 once the time has been corrected.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from pathlib import Path

@@ -4,8 +4,6 @@ The wall clock and the time since boot advance together, even while NTP slews th
 the wall clock is set. Nothing relates the settings of two boots.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from functools import cache

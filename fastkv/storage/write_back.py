@@ -5,8 +5,6 @@ MB waits for 100 ms or more; after 1 MB, for a few milliseconds. So files are fl
 long as the log has waited. docs/adr/0004-lmdb-checkpoints.md has the measurements.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

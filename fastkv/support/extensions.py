@@ -1,7 +1,5 @@
 """Detects whether the extension modules are installed, without loading them."""
 
-from __future__ import annotations
-
 import os
 from importlib.machinery import PathFinder
 

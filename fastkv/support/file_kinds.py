@@ -1,8 +1,6 @@
 """Recognizes common kinds of files by their first bytes, so that an error can name a file that was passed by mistake.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The check for invariants in Python code. `_core/invariant.pxd` has the one for Cython."""
 
-from __future__ import annotations
-
 from fastkv.support.invariant_violation import InvariantViolation
 
 __all__ = ["InvariantViolation", "require"]

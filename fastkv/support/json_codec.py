@@ -1,7 +1,5 @@
 """JSON for the commands: orjson if it is installed, the standard library otherwise."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from importlib.util import find_spec

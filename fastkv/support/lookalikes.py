@@ -1,7 +1,5 @@
 """Names the characters of pasted text that cannot be seen, or that look like ASCII, for error messages."""
 
-from __future__ import annotations
-
 import unicodedata
 
 _PUNCTUATION = {

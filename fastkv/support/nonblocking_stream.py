@@ -5,8 +5,6 @@ requests. A background thread therefore does the writing. If the backlog overflo
 notice marks the gap.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

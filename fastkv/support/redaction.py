@@ -5,8 +5,6 @@ put in the wrong place, and messages of libraries that quote their input. It rec
 that the output does not depend on what a password is.
 """
 
-from __future__ import annotations
-
 import re
 
 HIDDEN = "***"

@@ -1,7 +1,5 @@
 """A local cluster on free ports and in a temporary directory."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

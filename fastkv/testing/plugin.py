@@ -1,7 +1,5 @@
 """pytest fixtures. Enable them with `pytest_plugins = ["fastkv.testing.plugin"]` in the top-level conftest.py."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Iterator

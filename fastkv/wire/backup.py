@@ -4,8 +4,6 @@ The first request names no backup. The node creates one that includes every writ
 describes it. The second request names that backup. The layouts are in docs/protocol.md.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 

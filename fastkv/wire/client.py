@@ -7,8 +7,6 @@ Reserved bits of a request must be 0, so that an older server rejects a request 
 Reserved bits of a response are ignored.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 `_core/redis/requests.pyx` defines the encoding of requests and outcomes.
 """
 
-from __future__ import annotations
-
 import struct
 
 from fastkv._core.codes import Opcode, Status

@@ -1,7 +1,5 @@
 """Counters: signed 64-bit integers that are stored as decimal text."""
 
-from __future__ import annotations
-
 import re
 
 LOW, HIGH = -(1 << 63), (1 << 63) - 1

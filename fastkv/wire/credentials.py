@@ -3,8 +3,6 @@
 `Basic` joins the two with a colon, which is ambiguous because both may contain colons. `Plain` uses a zero byte.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 
 SEPARATORS = {"basic": ":", "plain": "\0"}

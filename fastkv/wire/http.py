@@ -3,8 +3,6 @@
 A SHARD request gets one part. A watch or a long poll is sent as a WATCH request instead, which gets any number.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from enum import IntEnum

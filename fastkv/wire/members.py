@@ -3,8 +3,6 @@
 Raft has its own member type, `raft.Member`, because it does not depend on the layers above it.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NotRequired, TypedDict
 
 Role = Literal["voter", "leaving", "learner"]

@@ -1,7 +1,5 @@
 """Encodes and decodes the PUBLISH frames that report a gap instead of carrying a message (README.md)."""
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

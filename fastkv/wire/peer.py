@@ -3,8 +3,6 @@
 A frame does not name its sender: each link belongs to one node, which identified itself in HELLO.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final

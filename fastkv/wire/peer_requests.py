@@ -1,7 +1,5 @@
 """Encodes and decodes PEER_REQUEST and PEER_REPLY: requests about another node's clients, or for what only it has."""
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Iterable, Iterator

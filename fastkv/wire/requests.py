@@ -4,8 +4,6 @@ A request has the same form on its own and as a step of a transaction. `db` is i
 enclosing transaction or, without one, database 0. An empty `end` means no upper bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 

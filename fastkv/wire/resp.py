@@ -3,8 +3,6 @@
 A node parses its clients' requests in `_core/frontend/resp.pyx`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any

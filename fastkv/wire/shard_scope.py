@@ -3,8 +3,6 @@
 HTTP routes declare theirs in `api.http.routes`, and commands with `cli.scope.shard_scope`.
 """
 
-from __future__ import annotations
-
 import enum
 
 from fastkv.codec import Opcode

@@ -1,7 +1,5 @@
 """The bodies of SHARD requests and responses (docs/protocol.md). A request starts with one byte, its `Ask`."""
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Iterator

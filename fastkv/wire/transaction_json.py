@@ -3,8 +3,6 @@
     {"if": [{"key": "a", "revision": 41}], "then": [{"put": {"key": "a", "value": "4"}}], "else": [{"get": "b"}]}
 """
 
-from __future__ import annotations
-
 import binascii
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 `_core/log/txn_codec.pyx` defines the layout. A step is a request: an opcode and the body that its frame would have.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

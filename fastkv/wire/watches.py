@@ -1,7 +1,5 @@
 """Request and response bodies of WATCH and LEASES."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

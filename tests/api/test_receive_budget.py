@@ -1,7 +1,5 @@
 """Reservations are bounded, are served in order, and never wait for each other forever."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

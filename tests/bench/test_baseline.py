@@ -1,7 +1,5 @@
 """The C baseline stores every acknowledged write in a majority of the logs."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.compare.baseline import Baseline, BaselineResp

@@ -1,7 +1,5 @@
 """`scripts/benchmark.sh` (`python -m bench`), against a running or a temporary cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

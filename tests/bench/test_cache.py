@@ -1,7 +1,5 @@
 """Tests of the arithmetic of `bench.cache`, and a smoke test. They make no assertions about speed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

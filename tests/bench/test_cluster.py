@@ -1,7 +1,5 @@
 """Smoke tests for the programs in `bench/cluster`. They make no assertions about speed."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The comparison benchmark: load names, parsing of tool output, the report and process handling."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Smoke tests for `bench/etcd_api`. They make no assertions about speed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The benchmark of growth covers every operation, and its judgement can fail."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

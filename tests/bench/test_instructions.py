@@ -1,7 +1,5 @@
 """A request costs no more instructions than recorded."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The micro-benchmarks run. There are no assertions about speed."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The profiler's parsing and arithmetic, on sample `perf` output."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.profile import critical_path, perf

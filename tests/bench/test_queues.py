@@ -1,7 +1,5 @@
 """A smoke test for `bench.cluster.queues`. It makes no assertions about speed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

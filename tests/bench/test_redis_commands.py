@@ -1,7 +1,5 @@
 """Tests of the Redis benchmarks in `bench.cluster`. They make no assertions about speed."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

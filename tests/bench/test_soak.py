@@ -1,7 +1,5 @@
 """Tests of the judgements of `bench.soak`, and a smoke test. They make no assertions about speed."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """A real node for boundary arguments. Each test also checks that the node has logged no failure."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

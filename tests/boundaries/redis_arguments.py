@@ -3,8 +3,6 @@
 Most arguments are plausible, so that a command gets past its parser and the few extreme ones reach the code behind it.
 """
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """Every etcd method answers boundary values in its request's fields, over gRPC and through the JSON gateway."""
 
-from __future__ import annotations
-
 import json
 import random
 

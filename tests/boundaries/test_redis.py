@@ -1,7 +1,5 @@
 """Every Redis command and script function answers boundary arguments, and the connection stays usable."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import re

@@ -1,7 +1,5 @@
 """Histories that are not linearizable."""
 
-from __future__ import annotations
-
 from tests.chaos.histories import cas, get, incr, op, put, unanswered
 
 BAD = {

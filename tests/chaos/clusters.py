@@ -1,7 +1,5 @@
 """Starts clusters for chaos runs, and tells whether they can use network namespaces."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Histories: by hand, at random from a register that is linearizable, spoiled; and what brute force says of them."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterable

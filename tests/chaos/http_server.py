@@ -1,7 +1,5 @@
 """An HTTP server with scripted responses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 `python -m tests.chaos.namespace_probe DIRECTORY` prints, as JSON, who heard whom under which rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Echo servers behind the chaos proxies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The record of a run without violations."""
 
-from __future__ import annotations
-
 from fastkv.chaos.checks.convergence import Convergence
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, LeaderPeriod, RunRecord
 from fastkv.chaos.workloads.workload import OperationSample

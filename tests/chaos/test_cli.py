@@ -1,7 +1,5 @@
 """`fastkv chaos` as a command: what it refuses, and that it ends cleanly when it is told to."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

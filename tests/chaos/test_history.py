@@ -1,7 +1,5 @@
 """The file that clients' operations are recorded in: written as it happens, and read with suspicion."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

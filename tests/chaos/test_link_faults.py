@@ -1,7 +1,5 @@
 """Links that lose what they carry, and connections that are half-open."""
 
-from __future__ import annotations
-
 import asyncio
 
 from fastkv.chaos.injection.proxy import BLOCKED, CLIENT, PASS, RETRANSMISSION_S, Links, Rule

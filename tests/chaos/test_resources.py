@@ -1,7 +1,5 @@
 """What nodes take of their machine, and when that counts as growing."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 They last until enough was tried, however slow the machine is, so that nothing hangs on its speed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

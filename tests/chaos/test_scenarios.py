@@ -1,7 +1,5 @@
 """Schedules: drawn from the seed alone, and with everything in them that a mode is about."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import islice
 

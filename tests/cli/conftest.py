@@ -1,7 +1,5 @@
 """Free port ranges, the `fastkv` command as a process, and nodes for it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the commands of `fastkv` in the test's process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import click

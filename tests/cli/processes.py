@@ -1,7 +1,5 @@
 """Runs `fastkv` in a subprocess, and finds the nodes that it has started."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The commands against a real cluster of three processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

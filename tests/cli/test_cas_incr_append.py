@@ -1,7 +1,5 @@
 """`fastkv mget`, `cas` and `incr`, and what they say where it does not go as asked."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 

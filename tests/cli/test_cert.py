@@ -1,7 +1,5 @@
 """`fastkv cert`, and the options by which every command shows a certificate."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

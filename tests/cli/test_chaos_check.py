@@ -1,7 +1,5 @@
 """`fastkv chaos check`: on files, good, bad, undecided and damaged."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

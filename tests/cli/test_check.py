@@ -1,7 +1,5 @@
 """`fastkv check`: what it says of a data directory, its exit statuses, and that it changes nothing."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """A client-only installation without a cluster: local commands work, and server commands explain what is missing."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

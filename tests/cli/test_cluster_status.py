@@ -1,7 +1,5 @@
 """`fastkv cluster status` and who leads: what the nodes say of themselves, put together."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

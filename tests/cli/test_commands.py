@@ -1,7 +1,5 @@
 """What the commands print, and with which status they end."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Completion in a real bash, and scripts for the other shells."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`fastkv config check`: what `fastkv serve` would make of the same options, variables and file."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

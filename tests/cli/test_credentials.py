@@ -1,7 +1,5 @@
 """Secrets that commands take from files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """An environment variable applies to every command that has its option."""
 
-from __future__ import annotations
-
 import json
 from functools import reduce
 

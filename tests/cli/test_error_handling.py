@@ -1,7 +1,5 @@
 """A command whose surroundings fail it says so in a line: another encoding, a full disk, a closed pipe, a lost file."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What holds for every command: `--json`, `--endpoints` where it asks a cluster, a word to who mistypes it."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

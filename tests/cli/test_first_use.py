@@ -1,7 +1,5 @@
 """What a new user types out of habit, with a real node."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

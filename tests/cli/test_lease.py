@@ -1,7 +1,5 @@
 """`fastkv lease` against a real node."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`fastkv lock` against a real node: one command at a time, which does not outlive its lock."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """Tables show every cell whole, whatever the terminal's width and whatever is in it."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.cli.output import print_table

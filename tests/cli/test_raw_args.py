@@ -1,7 +1,5 @@
 """Keys and values as arguments, whatever they look like, and whose standard input a "-" means."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

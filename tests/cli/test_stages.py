@@ -1,7 +1,5 @@
 """Without a terminal, a long stage prints its position."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.cli import stages

@@ -1,7 +1,5 @@
 """`fastkv watch` against a real node: every change once and in order, as lines or as commands, until it is ended."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import signal

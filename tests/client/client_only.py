@@ -1,7 +1,5 @@
 """A simulated client-only installation: only the .py files, no server packages, and nothing specific to Linux."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

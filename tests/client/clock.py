@@ -1,7 +1,5 @@
 """Event loops whose time passes only when the test advances it, so that a busy machine cannot trip a timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -2,8 +2,6 @@
 unhandled error.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

@@ -1,7 +1,5 @@
 """Waits for forked children."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from multiprocessing import get_context
 

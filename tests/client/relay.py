@@ -5,8 +5,6 @@ itself, stay silent or drop the connection. The relay blocks its loop while the 
 client with a `Clock`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

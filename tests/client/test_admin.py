@@ -1,7 +1,5 @@
 """Changes of users and roles through the client."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """The order in which a client tries a node's addresses, and a node that answers at another's address."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

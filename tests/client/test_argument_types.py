@@ -1,7 +1,5 @@
 """Durations as `timedelta`, and strings where a collection is expected."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

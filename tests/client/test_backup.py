@@ -1,7 +1,5 @@
 """Fetching a backup: all of its bytes in order, or an error."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

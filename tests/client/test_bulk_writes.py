@@ -1,7 +1,5 @@
 """Many keys in one call: what is done, what is not, and that nobody is told the one for the other."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

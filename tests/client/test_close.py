@@ -1,7 +1,5 @@
 """The end of a client: nothing pending, nothing warned about, nothing half said."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The pure codec has the constants, results and errors of the compiled one, and the right form is selected."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import os

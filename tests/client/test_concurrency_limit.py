@@ -1,7 +1,5 @@
 """The line behind `max_in_flight`: it may be as long as one likes, as long as it moves."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

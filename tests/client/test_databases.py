@@ -1,7 +1,5 @@
 """Databases, long keys, large values and key types in the Python client."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

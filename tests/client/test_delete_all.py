@@ -1,7 +1,5 @@
 """Deleting every key: an empty prefix warns, and `delete_all` and `del --all` do not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Names with several addresses, some silent or somebody else's, and name servers that do not answer."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

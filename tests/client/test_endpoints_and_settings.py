@@ -1,7 +1,5 @@
 """The small parts: endpoints, pauses, settings."""
 
-from __future__ import annotations
-
 import inspect
 import random
 from dataclasses import replace
@@ -81,4 +79,4 @@ def test_help_shows_the_same_parameters_for_every_client() -> None:
     written = inspect.signature(AsyncClient)
     assert {"endpoints", "timeout", "exactly_once"} < written.parameters.keys()
     assert inspect.signature(fastkv.Client) == written
-    assert inspect.signature(fastkv.connect) == written.replace(return_annotation="Client")
+    assert inspect.signature(fastkv.connect) == written.replace(return_annotation=fastkv.Client)

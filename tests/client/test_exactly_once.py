@@ -1,7 +1,5 @@
 """A write is carried out once, however often it has to be sent; and nobody is told anything else than what happened."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

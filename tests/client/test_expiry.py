@@ -1,7 +1,5 @@
 """Keys that end by themselves, and leases that are kept alive."""
 
-from __future__ import annotations
-
 import pytest
 
 import fastkv

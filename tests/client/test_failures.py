@@ -1,7 +1,5 @@
 """What is tried again and what never is: the line between *not done* and *unknown*."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import Counter

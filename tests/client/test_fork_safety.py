@@ -1,7 +1,5 @@
 """Clients in forked processes and beside green threads: they work there, or say at once what to do."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib.util

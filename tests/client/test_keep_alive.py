@@ -1,7 +1,5 @@
 """A lease is kept alive however busy its client is."""
 
-from __future__ import annotations
-
 import asyncio
 
 import fastkv

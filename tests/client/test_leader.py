@@ -1,7 +1,5 @@
 """Finding the leader, and moving to it without losing a request."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What a well-behaved cluster answers, and how the client carries it: results, pipelining, frames in pieces."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Many keys at one revision, in the past, and in parts."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 

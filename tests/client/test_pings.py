@@ -1,7 +1,5 @@
 """When a connection counts as dead: a node that answers pings may take its time, and one that does not is gone."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

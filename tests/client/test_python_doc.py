@@ -1,7 +1,5 @@
 """The examples of docs/python.md run, against a real node."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ When it is enough is `RequestWatchdog`'s to say, and tested on a clock in the te
 saying so.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

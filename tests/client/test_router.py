@@ -1,7 +1,5 @@
 """The router's map of shards, which a blocking client also reads from the caller's thread."""
 
-from __future__ import annotations
-
 import asyncio
 
 from fastkv.client import router as routing

@@ -1,7 +1,5 @@
 """Scans: pages of one view, from one node."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

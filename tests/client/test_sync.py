@@ -1,7 +1,5 @@
 """The synchronous client: the same answers, from any thread, and a thread that always ends."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

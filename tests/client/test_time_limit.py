@@ -1,7 +1,5 @@
 """Timeouts keep their meaning in a task that cleans up after its cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Transactions: what can be required, what comes of the steps, and what misuse is told."""
 
-from __future__ import annotations
-
 import pytest
 
 import fastkv

@@ -1,7 +1,5 @@
 """Watches: every change once and in order, however connections end and however slowly the changes are taken."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

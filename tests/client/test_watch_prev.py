@@ -1,7 +1,5 @@
 """Watches with previous values, against a real node: `prev` and its alias `former`."""
 
-from __future__ import annotations
-
 import pytest
 
 import fastkv

@@ -1,7 +1,5 @@
 """Watches from synchronous code: several threads, Ctrl-C, forked processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Each test here runs on nodes in this process and on nodes in their own, and with `api` also through each API."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest import mock
 

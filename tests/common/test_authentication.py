@@ -1,7 +1,5 @@
 """Each API accepts passwords, tokens and certificates, for every name that etcd allows."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

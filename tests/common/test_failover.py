@@ -1,7 +1,5 @@
 """While nodes fail, no API loses or repeats a write, and each error tells the truth about its write."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """All APIs and all nodes share one linearizable key space."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice

@@ -1,7 +1,5 @@
 """A user may have any number of keys and prefixes, which requests do not carry."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.errors import PermissionDenied

@@ -1,7 +1,5 @@
 """The limits on sizes and rates apply to every API, and to no other client or node."""
 
-from __future__ import annotations
-
 import os
 import socket
 

@@ -1,7 +1,5 @@
 """A password is rotated without an error, on every API and node."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A request needs permission for all that it touches. Its error names what is missing, and reveals no more."""
 
-from __future__ import annotations
-
 import asyncio
 from fnmatch import fnmatch
 

@@ -1,7 +1,5 @@
 """Quotas and eviction on three nodes, through every API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

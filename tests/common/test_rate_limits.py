@@ -1,7 +1,5 @@
 """Beyond a rate limit, a request of several parts is slowed down but served."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A revocation applies to open connections and streams, also on a follower that has not applied it yet."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """What clients and nodes find on a cluster with TLS, and how a running cluster gets it."""
 
-from __future__ import annotations
-
 import copy
 import socket
 import ssl

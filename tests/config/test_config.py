@@ -1,7 +1,5 @@
 """What a node's configuration may say, which source wins, and that every error names the place and what is allowed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Settings as people write and save them: each means what it says, or is refused by its cause and its line."""
 
-from __future__ import annotations
-
 import os
 import pwd
 from pathlib import Path

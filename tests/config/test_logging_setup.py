@@ -1,7 +1,5 @@
 """Every line says which node speaks, what it is, and in which term; and nothing can forge a line."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

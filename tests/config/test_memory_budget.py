@@ -1,7 +1,5 @@
 """How much memory a node takes for granted: what its control group allows, whichever version that is of."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What a user does on the console's pages, and the data for them."""
 
-from __future__ import annotations
-
 import json
 from urllib.parse import quote
 

@@ -4,8 +4,6 @@ Messages are JSON objects terminated by a NUL byte. A response has the `id` of i
 calls are synchronous: they read until the response arrives, and store the events received meanwhile.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The browser and the cluster shared by the console tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 It starts a node on loopback and uses a new browser context for each of N page loads, so that nothing is cached.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """The data and the traffic of a small shop. `python -m tests.console.shop` takes the manual's screenshots of it."""
 
-from __future__ import annotations
-
 import json
 import random
 import tempfile

@@ -1,7 +1,5 @@
 """The console shows each database's size and quota, and names the cause of refused writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.capacity import MIB, fill_disk, on_small_disks

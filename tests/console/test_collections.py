@@ -1,7 +1,5 @@
 """Redis collections in the value pane."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 

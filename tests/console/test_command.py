@@ -1,7 +1,5 @@
 """The view that runs Redis commands."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

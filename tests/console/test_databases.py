@@ -1,7 +1,5 @@
 """The key browser with several databases, long keys and large values."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 import pytest

@@ -1,7 +1,5 @@
 """The reports, the sizes of keys, consumer groups, and editing elements."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.console.actions import FITS, choose, opened, search

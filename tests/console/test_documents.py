@@ -1,7 +1,5 @@
 """JSON documents in the value pane."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.console.actions import choose, opened, search

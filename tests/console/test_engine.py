@@ -1,7 +1,5 @@
 """The page of a node whose store is in PostgreSQL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What is typed into the console is what is stored, and the table shows what is stored."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import pytest

@@ -1,7 +1,5 @@
 """The console still helps while the node refuses clients or writes. `test_shards.py` has a dead shard."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """The key browser when responses are late or fail, and when the user or another client acts meanwhile."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

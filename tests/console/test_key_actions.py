@@ -1,7 +1,5 @@
 """TTLs, renaming, new keys of each type, finding an element, and deleting by pattern."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 

@@ -1,7 +1,5 @@
 """The key browser: finding, reading and, where the node lets it, writing; whatever the keys are called."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

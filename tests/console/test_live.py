@@ -1,7 +1,5 @@
 """The list of keys as it changes: what is marked, what goes, and how long keys last."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

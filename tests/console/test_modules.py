@@ -1,7 +1,5 @@
 """The console's arithmetic, in the browser that runs it: keys as text, counters as rates, buckets as percentiles."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """The page as a whole: what it shows of a cluster, to everybody and by itself, and what it says when things fail."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """One console shows and changes all shards, with one login."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.console.actions import fill_in, listed, log_in, opened, rows, run_command, search, select

@@ -1,7 +1,5 @@
 """The console shows each site's state and lag."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sites.two_sites import kill, two_sites

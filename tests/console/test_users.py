@@ -1,7 +1,5 @@
 """The page of an idle node that requires authentication."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

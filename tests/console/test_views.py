@@ -1,7 +1,5 @@
 """Every view with realistic data: on a phone and a desktop, in both themes, and with the keyboard."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

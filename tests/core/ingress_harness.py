@@ -1,7 +1,5 @@
 """An ingress whose responses a test can read."""
 
-from __future__ import annotations
-
 import struct
 
 from fastkv._core.buffer import WriteBuffer

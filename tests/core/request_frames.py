@@ -1,7 +1,5 @@
 """Frames of the binary protocol."""
 
-from __future__ import annotations
-
 import struct
 
 from fastkv._core.codes import Kind, Opcode

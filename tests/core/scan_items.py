@@ -1,7 +1,5 @@
 """Encodes the items of a scan."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 

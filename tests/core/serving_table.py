@@ -1,7 +1,5 @@
 """A table with an ingress, which stands in for a node."""
 
-from __future__ import annotations
-
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import ETCD_MIN_VERSION, Status
 from fastkv._core.frontend.ingress import Ingress

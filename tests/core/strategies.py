@@ -1,7 +1,5 @@
 """Hypothesis strategies for the codec tests: well-formed values, and corrupted versions of them."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from fastkv._core.codes import Kind

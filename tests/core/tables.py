@@ -1,7 +1,5 @@
 """Builds entries, and applies them to a table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fastkv._core.buffer import WriteBuffer

@@ -1,7 +1,5 @@
 """A server of compiled connections on a real socket, and a client that sends exactly the bytes that a test gives it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -1,7 +1,5 @@
 """WriteBuffer against a bytearray."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

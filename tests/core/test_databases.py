@@ -1,7 +1,5 @@
 """Databases, long keys, typed records and the private key space match the reference, and the ingress guards them."""
 
-from __future__ import annotations
-
 import random
 import struct
 

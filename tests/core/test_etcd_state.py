@@ -1,7 +1,5 @@
 """The state that etcd's API needs, from typed requests through the ingress to typed results."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import ETCD_MIN_VERSION, MAX_KEYS_PER_ENTRY, CompareTarget, Opcode, Relation, Status

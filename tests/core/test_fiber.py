@@ -1,7 +1,5 @@
 """Calls that pause on a stack of their own."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from concurrent.futures import ThreadPoolExecutor

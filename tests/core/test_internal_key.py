@@ -1,7 +1,5 @@
 """Internal keys match the reference, keep the order of user keys, and keep databases apart."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

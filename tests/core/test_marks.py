@@ -1,7 +1,5 @@
 """Coverage marks fail a test that misses its branch, and each has a test."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Builds transactions and random entries, and compares a table with the reference."""
 
-from __future__ import annotations
-
 import random
 import struct
 from typing import Any

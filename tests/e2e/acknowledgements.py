@@ -1,7 +1,5 @@
 """Finds the writes that were acknowledged before they were durable."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

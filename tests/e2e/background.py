@@ -1,7 +1,5 @@
 """Background threads that write, and possibly read, for the duration of a `with` block."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from types import TracebackType

@@ -1,7 +1,5 @@
 """Helpers that run `fastkv snapshot` and restore new clusters from its backups."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

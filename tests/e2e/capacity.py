@@ -1,7 +1,5 @@
 """Helpers for the tests of disk space, quotas and memory."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Continuous writers, for tests that change a cluster under load."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import closing
 from functools import partial

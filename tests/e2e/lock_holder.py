@@ -11,8 +11,6 @@ slot, by a read and a write, and prints a line of JSON:
 It exits once the key "stop" exists.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Adds members, waits until they vote, and leaves one behind."""
 
-from __future__ import annotations
-
 import json
 
 from tests.framework.clients import binary_client

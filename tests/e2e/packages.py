@@ -1,7 +1,5 @@
 """Builds packages from a clean copy of the checkout, without optimisation."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Executes the commands of the README."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Writes collections of every type and shape to Redis or fastkv, and reads them back for comparison."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -1,8 +1,6 @@
 """A shell like that of a reader of the docs: `fastkv` is on the PATH only after the virtual environment is activated.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

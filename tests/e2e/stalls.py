@@ -1,7 +1,5 @@
 """Steady writes, and the short stalls that a long transfer must survive."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

@@ -1,7 +1,5 @@
 """No client hears of a write before it is on the disks of a majority: seen from outside, in the nodes' system calls."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

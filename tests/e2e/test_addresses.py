@@ -1,7 +1,5 @@
 """Nodes that come back at other addresses, on real processes: they find each other, and the log learns it by itself."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

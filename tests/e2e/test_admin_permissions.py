@@ -1,7 +1,5 @@
 """Permission for all keys allows no administrative request. A new command, route or method must be classified here."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

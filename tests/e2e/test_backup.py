@@ -1,7 +1,5 @@
 """Backups of a running cluster, and the restore drill: a new cluster with everything that had been acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """The commands of docs/backup.md, as they stand there and in their order, on a real cluster that archives its log."""
 
-from __future__ import annotations
-
 import shlex
 from datetime import UTC, datetime
 from functools import cache

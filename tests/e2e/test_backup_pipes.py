@@ -1,7 +1,5 @@
 """`fastkv snapshot` with `-`: backups through real pipes."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

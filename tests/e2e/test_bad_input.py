@@ -1,7 +1,5 @@
 """A node that cannot start says why and changes nothing, and one that receives invalid bytes keeps serving."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Small requests on more stored data than the nodes' heaps can hold end no node, before or after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """A node that was down, or that lost its disk, catches up from a snapshot while the others serve."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

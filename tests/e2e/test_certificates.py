@@ -1,7 +1,5 @@
 """Real nodes with separate, wrong and replaced certificates, and `fastkv cluster up --secure`."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The client and the client commands of a client-only installation, against a three-node cluster."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Messages, also those of scripts, subscriber counts and CLIENT LIST cover all nodes."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

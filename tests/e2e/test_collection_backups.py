@@ -1,7 +1,5 @@
 """Backups and log archives carry collections of many pages."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

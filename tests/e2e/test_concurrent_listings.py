@@ -1,7 +1,5 @@
 """Many pipelined listings are all served within the memory budget of the smallest node."""
 
-from __future__ import annotations
-
 import http.client
 import io
 import json

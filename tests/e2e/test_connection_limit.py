@@ -1,7 +1,5 @@
 """Leaked clients at `limits.connections` lock out other clients, but no peer, probe or administrator."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 from collections.abc import Iterator

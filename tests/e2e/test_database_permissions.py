@@ -1,7 +1,5 @@
 """Permissions on databases and long keys, checked with frames that are sent to a follower, and the key counts."""
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Callable, Iterator

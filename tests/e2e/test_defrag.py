@@ -1,7 +1,5 @@
 """Disk space comes back while the nodes keep serving."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

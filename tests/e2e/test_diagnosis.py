@@ -1,7 +1,5 @@
 """An operator finds the cause from any node, whichever API and node its client uses."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A JSON document through the other APIs, and after a restart and a restore."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the log of a node that asks who its clients are says of signing in, and how it gets its first user."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

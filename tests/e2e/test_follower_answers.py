@@ -1,7 +1,5 @@
 """A follower's reports include the acknowledged writes if it has a leader, and still work if it has none."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.etcd.client import etcd_client

@@ -1,7 +1,5 @@
 """A full disk is no dead end: everything that adds no data works, and writes resume by themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The heaviest requests of each API cause no election at the default election timeout. It needs a quiet machine."""
 
-from __future__ import annotations
-
 import resource
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A cluster with a member that has never started."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

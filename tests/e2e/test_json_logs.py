@@ -1,7 +1,5 @@
 """Every line that a node writes parses, and says of which node, role and term it is."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Many large requests at the same time succeed on every API, and stay within the smallest memory budget."""
 
-from __future__ import annotations
-
 import socket
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor

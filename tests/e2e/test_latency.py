@@ -1,7 +1,5 @@
 """Every published latency lies within the interval that the client saw, and excludes waiting that it asked for."""
 
-from __future__ import annotations
-
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The longest keys, and longer names inside collections, pass through everything that stores or copies data."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

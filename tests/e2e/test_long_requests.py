@@ -1,7 +1,5 @@
 """One request changes 500,000 keys or runs for seconds, on every API, and costs the other clients only latency."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """A string that Redis commands edit in place is a whole value for every API, after a kill, and in a backup."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from itertools import islice

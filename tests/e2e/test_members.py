@@ -1,7 +1,5 @@
 """Members come, go and move while clients write."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """With default settings, nodes stay within a small cgroup limit while they store ten times as much."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

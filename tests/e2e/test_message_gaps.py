@@ -1,7 +1,5 @@
 """A node closes its subscribers' connections if, and only if, they have missed a message or were not counted."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

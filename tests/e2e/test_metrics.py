@@ -1,7 +1,5 @@
 """Every metric of a real node is true, and moves when what it tells of happens."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import platform

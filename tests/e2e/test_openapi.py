@@ -1,7 +1,5 @@
 """docs/openapi.yaml is what a running node does: schemathesis asks it everything that the document allows, and more."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The commands of docs/operations.md, as they stand there and in their order, on a real cluster under load."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 

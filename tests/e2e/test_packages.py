@@ -3,8 +3,6 @@
 Compiling takes most of the time, so it is done once, and without optimisation.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Nodes and clients of earlier releases, built from the Git history, together with this release."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What a node is started by: a log that nobody reads, a terminal that is closed, SIGHUP for a daemon."""
 
-from __future__ import annotations
-
 import os
 import pty
 import signal

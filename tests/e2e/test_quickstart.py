@@ -1,7 +1,5 @@
 """docs/quickstart.md, from its first command to its last, as they stand there, in a shell, on other ports."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

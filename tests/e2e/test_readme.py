@@ -1,7 +1,5 @@
 """The commands and the example of the README, run as they stand, on other ports."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Recipes hold what they promise over paused and killed processes, and over a change of leaders."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """`server.redis_reads: lease` on a real cluster."""
 
-from __future__ import annotations
-
 import socket
 import urllib.request
 

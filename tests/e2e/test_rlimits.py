@@ -1,7 +1,5 @@
 """A node lives within `ulimit -d` and `ulimit -v`, which also count memory that it has only reserved."""
 
-from __future__ import annotations
-
 import resource
 from contextlib import contextmanager
 

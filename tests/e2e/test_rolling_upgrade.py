@@ -5,8 +5,6 @@ protocol (`KV_PROTOCOL_VERSION`): it dials, refuses and proposes as that release
 came later is refused, and harms nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import struct

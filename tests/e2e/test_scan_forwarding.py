@@ -1,7 +1,5 @@
 """A listing, and a watch over HTTP, goes on at whichever node is asked next, as behind a balancer."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Credentials, in the right place or in a wrong one, appear in nothing that an operator can read."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import grpc

@@ -1,7 +1,5 @@
 """The commands and the configuration of docs/security.md, as they stand there: from nothing to a closed cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

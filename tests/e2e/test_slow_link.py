@@ -1,7 +1,5 @@
 """A client on a slow link keeps its lock, and completes large writes."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Long transfers under steady writes survive short stalls and elections, and none starts over."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A stalled event loop costs no leadership, within a bound, and is reported."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Iterator

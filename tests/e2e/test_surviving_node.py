@@ -1,7 +1,5 @@
 """No majority will ever come back: a new cluster goes on with all that one node has, its whole log included."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

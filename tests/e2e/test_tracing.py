@@ -1,7 +1,5 @@
 """One trace over two nodes: real processes, and a collector that takes what OpenTelemetry's exporter sends."""
 
-from __future__ import annotations
-
 import http.server
 import os
 import socket

@@ -1,7 +1,5 @@
 """Nodes that are not to be trusted: a leader whose disk is silent, one whose state is another."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A watch survives a clean restart of its only node, and receives revisions of any size."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ the process resumes. So if a call in one process causes a call in another on the
 timestamps, regardless of scheduling.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Pins and observes the protocol versions of a cluster."""
 
-from __future__ import annotations
-
 from tests.fixtures.release import FIRST, PREVIOUS
 from tests.framework.cluster import Cluster, eventually
 

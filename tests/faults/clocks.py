@@ -3,8 +3,6 @@
 Debian's faketime does not work here: it does not intercept `sem_clockwait`, which Python uses to wait for a lock.
 """
 
-from __future__ import annotations
-
 import mmap
 import shutil
 import struct

@@ -1,7 +1,5 @@
 """Runs of single storage components for `storage_node.run_in_process`. Each reports what a node would rely on."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue

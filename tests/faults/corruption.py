@@ -1,7 +1,5 @@
 """Ways to corrupt files, and a data directory to apply them to."""
 
-from __future__ import annotations
-
 import queue
 import random
 import shutil

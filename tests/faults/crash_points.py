@@ -6,8 +6,6 @@ A first run is traced to count the crash points; then one run is killed at each 
 stay in the page cache, so power loss is tested elsewhere.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -5,8 +5,6 @@ without injection shows which places exist and how often each is reached; a seco
 occurrence. strace counts calls per thread, and except for a few during startup, one thread makes all calls of a place.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Records a writer's results and checks them on a node: no acknowledged write is lost and no rejected one applied."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -14,8 +14,6 @@ seed.
 POSIX guarantees no more than this; real file systems lose less.
 """
 
-from __future__ import annotations
-
 import enum
 import errno
 import os

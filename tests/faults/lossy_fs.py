@@ -13,8 +13,6 @@ Unlike on a real file system, `fstat` fails for an open file that was unlinked, 
 descriptor.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

@@ -1,7 +1,5 @@
 """A test's handle on a mounted lossy disk: cut its power, remount it, and always unmount it at the end."""
 
-from __future__ import annotations
-
 import ctypes.util
 import importlib.util
 import json

@@ -5,8 +5,6 @@ of the disk, and with or without a preceding kill and restart. At the end, every
 nodes' stores must have equal hashes. Nothing depends on which node leads or on timing.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import ExitStack, suppress
 from functools import partial

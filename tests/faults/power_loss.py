@@ -6,8 +6,6 @@
 (`node_rounds`). It prints one line per round, and exits with status 1 if anything acknowledged is missing.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -4,8 +4,6 @@ Once a value has been acknowledged or read, every later read on any node must re
 compare-and-set, so a delayed write whose response was lost changes nothing.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections import Counter

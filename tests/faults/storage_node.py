@@ -6,8 +6,6 @@ reports each promise (an acknowledged entry, a vote, its disk number, that it mu
 once it is durable, and later runs must keep it.
 """
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

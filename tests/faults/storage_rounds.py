@@ -5,8 +5,6 @@ intact. The next run therefore reads unsynced data and makes promises based on i
 must then start and keep all promises.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ either fail with an error that names the file and the remedy, or recover exactly
 check` must agree with it.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -6,8 +6,6 @@ a sync of the directory must cover in the same way. In addition, a thread that c
 name in a data directory must sync that directory before it changes another name.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A node that once ran with too few resources leaves nothing behind when it has enough again."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

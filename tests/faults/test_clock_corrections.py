@@ -1,7 +1,5 @@
 """Once the voters' clocks are right, so are absolute times on every API, and pending TTLs keep their durations."""
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Clock faults: the wall clock jumps, or a machine is suspended and its monotonic clock stops."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

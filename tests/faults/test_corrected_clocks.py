@@ -1,7 +1,5 @@
 """What a node or a command has stored while its wall clock was wrong does no harm once the clock is corrected."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

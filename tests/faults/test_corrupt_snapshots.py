@@ -1,7 +1,5 @@
 """A corrupt or altered store is neither sent nor accepted as a snapshot."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

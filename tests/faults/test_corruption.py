@@ -3,8 +3,6 @@
 They never serve other data or crash with a signal. `test_corruption_sweep.py` covers many more places.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Seeded corruption in many places: a start never trusts it, and `fastkv check` agrees. See `sweep`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

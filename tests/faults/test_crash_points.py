@@ -1,7 +1,5 @@
 """Nodes killed at a seeded sample of the calls that change their data directory. `crash_points` runs them all."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Everything that this start relied on must survive: it has acknowledged entries, 
 basis.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 strace makes all or the first few calls of a running node fail without executing them.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import AbstractContextManager

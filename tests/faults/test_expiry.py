@@ -4,8 +4,6 @@ No test limits how long something takes. Each one compares the cluster's time wi
 before and after the request, which a busy machine only moves apart.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

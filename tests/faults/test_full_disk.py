@@ -3,8 +3,6 @@
 The disk is a 32 MiB file system on a loop device, so that ENOSPC comes from the kernel at any call.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A node whose network latency exceeds the election timeout still follows and serves requests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The lossy disk model: synced data survives, unsynced data may be lost, and nothing else happens."""
 
-from __future__ import annotations
-
 import errno
 import random
 

@@ -1,7 +1,5 @@
 """The lossy disk through FUSE: calls reach it, no cache delays them, and the power is cut on command."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import mmap

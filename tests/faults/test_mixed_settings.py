@@ -1,7 +1,5 @@
 """Nodes with different settings, as during a rolling change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

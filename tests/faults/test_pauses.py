@@ -4,8 +4,6 @@
 machine.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from pathlib import Path

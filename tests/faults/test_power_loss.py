@@ -4,8 +4,6 @@ As a control, the same load, cut and check must fail on disks whose syncs report
 durable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path

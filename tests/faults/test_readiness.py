@@ -1,7 +1,5 @@
 """`/readyz` and `/health` of real nodes that lag, are not counted, or cannot send."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

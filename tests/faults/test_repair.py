@@ -3,8 +3,6 @@
 The tests use real nodes and corrupt the store, the log, or both.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Kills and errors at each step of a snapshot transfer, on the sender and on the receiver."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

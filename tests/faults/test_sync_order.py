@@ -1,7 +1,5 @@
 """No vote, vote request or acknowledgement leaves a node before the sync that it relies on."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 import threading

@@ -1,7 +1,5 @@
 """Writes to a cluster that has faults."""
 
-from __future__ import annotations
-
 import itertools
 
 from tests.e2e.background import LIMIT_S

@@ -4,8 +4,6 @@ A failed request raises the class of `fastkv.errors` that docs/failures.md gives
 text. Unlike the adapters of `fastkv.chaos`, these clients use one node, and add no retries that could hide an error.
 """
 
-from __future__ import annotations
-
 import json
 from abc import ABC, abstractmethod
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Memory limits for the processes of tests and benchmarks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

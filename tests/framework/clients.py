@@ -1,7 +1,5 @@
 """The real client library of each API, connected to one node with its TLS settings and a user's credentials."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from base64 import b64encode

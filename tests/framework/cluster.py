@@ -1,7 +1,5 @@
 """The cluster interface of the tests: `fastkv.chaos.local.cluster`, and what only tests need. See tests/README.md."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -4,8 +4,6 @@ A node is the shipped `Runtime`, with its log, store and sockets. Test what belo
 the memory budget or a crash in the middle of a write, on nodes that have a process of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -1,7 +1,5 @@
 """`fastkv.chaos.injection.proxy` for tests without an event loop: delayed, partitioned and slow links."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Coroutine, Iterable, Iterator, Mapping

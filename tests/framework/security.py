@@ -1,7 +1,5 @@
 """Clusters with TLS and authentication, and their users."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

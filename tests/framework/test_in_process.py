@@ -1,7 +1,5 @@
 """The controls of in-process nodes, on which other tests rely."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fuzz each decoder for a given time. `scripts/fuzz.sh` documents the usage and keeps the findings."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import io

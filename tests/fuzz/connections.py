@@ -1,7 +1,5 @@
 """Fuzz targets for the compiled connections, which parse requests and execute them on a bare table."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import socket

@@ -4,8 +4,6 @@
 fuzzing under the sanitizers.
 """
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import io

@@ -1,7 +1,5 @@
 """Fuzz targets for Redis' formats, and for those that carry Redis commands between nodes."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import struct

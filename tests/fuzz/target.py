@@ -1,7 +1,5 @@
 """What a fuzz target is, and when it has failed."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import sys

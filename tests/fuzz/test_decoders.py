@@ -1,7 +1,5 @@
 """Every decoder accepts its valid seeds, and raises only its declared exceptions on corrupt input."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures for the tests of the state machine."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.storage.stores import OpenStore

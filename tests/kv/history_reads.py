@@ -1,7 +1,5 @@
 """Reads and watches on a `HistoryNode`, which run its iterations until they are done."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.node.requests.watches import WatchFilter, WatchRegistry

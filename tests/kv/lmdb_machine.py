@@ -1,7 +1,5 @@
 """A state machine on LMDB, and entries for it."""
 
-from __future__ import annotations
-
 import struct
 
 from fastkv._core.codes import CommandFlag, Kind, Opcode, Status

@@ -1,7 +1,5 @@
 """A state machine on an in-memory store, with helpers to drive it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

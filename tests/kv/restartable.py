@@ -1,7 +1,5 @@
 """A state machine on LMDB that can be restarted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fastkv.kv.checkpointer import CheckpointPolicy

@@ -1,7 +1,5 @@
 """Users, roles and permissions: the auth document, its changes, and its storage in the state."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Kind

@@ -1,7 +1,5 @@
 """Shards merge their users: all end with the same, and what was removed stays removed."""
 
-from __future__ import annotations
-
 import random
 from itertools import count, permutations
 

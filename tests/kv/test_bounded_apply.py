@@ -1,7 +1,5 @@
 """The memory and the work of an entry are bounded, however much stored data it names."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from contextlib import contextmanager

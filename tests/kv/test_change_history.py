@@ -1,7 +1,5 @@
 """Reads and watches at revisions that only the history's files have, compared with the reference implementation."""
 
-from __future__ import annotations
-
 import random
 import struct
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A checkpoint that would rewrite much of the store waits, within the limits of the disk and of the replay time."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from pathlib import Path

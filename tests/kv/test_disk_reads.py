@@ -1,7 +1,5 @@
 """Records on disk are fetched before an entry is applied, which changes no result."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable

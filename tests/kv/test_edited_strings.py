@@ -1,7 +1,5 @@
 """Watches, historical reads, views and the state hash see whole values, although edits change records in place."""
 
-from __future__ import annotations
-
 import random
 import struct
 import tracemalloc

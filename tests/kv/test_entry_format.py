@@ -1,7 +1,5 @@
 """Human-readable descriptions of log entries."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Kind

@@ -1,7 +1,5 @@
 """Which user may use which lease is decided when the entry is applied, and survives a restart."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """Entries are limited by their memory and work instead of their keys, and pause while they are applied."""
 
-from __future__ import annotations
-
 import struct
 import tracemalloc
 

@@ -1,7 +1,5 @@
 """A long read sees one state, while entries are applied and checkpointed."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

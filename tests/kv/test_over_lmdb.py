@@ -1,7 +1,5 @@
 """The state machine on the durable stores: restarts, and growth of the LMDB map."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Range readers: one revision throughout, bounded steps, and work that is not repeated for each page."""
 
-from __future__ import annotations
-
 import random
 import struct
 

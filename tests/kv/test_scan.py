@@ -1,7 +1,5 @@
 """Scans: pages, and the views that keep them consistent."""
 
-from __future__ import annotations
-
 import bisect
 import random
 from typing import Any

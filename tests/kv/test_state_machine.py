@@ -1,7 +1,5 @@
 """The state machine: apply order, and when checkpoints are written, fail and are retried."""
 
-from __future__ import annotations
-
 import random
 from itertools import count, islice, repeat
 

@@ -1,7 +1,5 @@
 """The load generator counts exactly, and terminates however the server behaves."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Hash slots, in Python and in the compiled core, and the resolution of claims to them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Local addresses that never respond, like a host that is down or behind a firewall."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

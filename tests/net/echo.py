@@ -1,7 +1,5 @@
 """A TLS echo server and its client."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

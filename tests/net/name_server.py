@@ -1,7 +1,5 @@
 """A stand-in for name resolution."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Intermediate CAs, the expiry of a whole chain, renewal, and a client that reloads its files."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Attempts side by side: the first to succeed counts, and nothing of the others is left."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

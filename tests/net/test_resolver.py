@@ -1,7 +1,5 @@
 """Names are asked for anew, one that is not answered holds up nobody, and the last answer is better than none."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

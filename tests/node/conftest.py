@@ -1,7 +1,5 @@
 """A single node whose transport, disk and store the test drives manually."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Plays the peers of a node under test."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """Writes to and reads from a node under test."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode
 from fastkv._core.log.command import encode_command
 from fastkv.version import PROTOCOL_VERSION

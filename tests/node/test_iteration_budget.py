@@ -1,7 +1,5 @@
 """One iteration does a bounded amount of work, so that heartbeats are answered in between."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """A node is ready once it has caught up and counts, and stays ready through ordinary disturbances."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Kind

@@ -1,7 +1,5 @@
 """Reads through a node, checkpoints, and the statuses that nodes exchange."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 

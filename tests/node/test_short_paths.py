@@ -1,7 +1,5 @@
 """A message that arrives alone takes a shorter way through the node, with the same results."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The status that a node reports about itself."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import FOLLOWER, LEADER, Message

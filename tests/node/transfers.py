@@ -1,7 +1,5 @@
 """Parameters for snapshot transfers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from fastkv.node.interfaces import NodeParameters

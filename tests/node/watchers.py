@@ -1,7 +1,5 @@
 """Watchers on a bare state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv._core.codes import Kind, Opcode, Status

@@ -1,7 +1,5 @@
 """The configuration of a restored node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fastkv.config import ClusterSettings, HostPort, NodeAddress, NodeConfig, StorageSettings

@@ -1,7 +1,5 @@
 """Builds etcd databases, for states that are hard to get from a real etcd."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A log that writes every kind of record: long keys, other databases, types, private records, TTLs and leases."""
 
-from __future__ import annotations
-
 import random
 import struct
 from dataclasses import replace

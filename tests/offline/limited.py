@@ -1,7 +1,5 @@
 """Runs a command with a heap that is smaller than its data, and with a terminal for its progress."""
 
-from __future__ import annotations
-
 import errno
 import os
 import pty

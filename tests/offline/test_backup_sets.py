@@ -1,7 +1,5 @@
 """A set gets its manifest only if its files are the shards', and have each slot once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A first start is announced, and is refused if existing data lies nearby."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Unusual etcd databases. tests/api/etcd/test_migration.py has the snapshots of a real etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

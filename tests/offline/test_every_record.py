@@ -1,7 +1,5 @@
 """Backups, snapshots and the offline tools preserve every kind of record."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import dataclass, replace

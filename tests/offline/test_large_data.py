@@ -1,7 +1,5 @@
 """Every offline command finishes, and shows its progress, with far more data than its memtable and its heap hold."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

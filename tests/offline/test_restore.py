@@ -1,7 +1,5 @@
 """Restoring one node: the resulting directory, and replay of the archived log."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Selecting the backups to remove."""
 
-from __future__ import annotations
-
 from fastkv.offline.retention import Stored, select_expired
 from fastkv.storage.backup_contents import Contents
 from fastkv.storage.lineage import Lineage

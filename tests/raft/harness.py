@@ -3,8 +3,6 @@
 Nothing happens by itself: the test delivers each message, syncs each disk and triggers each tick.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 

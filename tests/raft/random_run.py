@@ -1,7 +1,5 @@
 """A cluster under random events."""
 
-from __future__ import annotations
-
 import contextlib
 
 from fastkv.model.raft_log_types import Segment

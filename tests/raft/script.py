@@ -23,8 +23,6 @@ regenerates the output of every script; review it before committing.
 | `state` | print every member's role, term, vote, commit index and log |
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One Raft member, for which the test plays all peers: it delivers messages and inspects what is sent and stored."""
 
-from __future__ import annotations
-
 import random
 
 from fastkv.model.raft_log_types import HardState, Segment

@@ -1,7 +1,5 @@
 """Installs snapshots on a node under test."""
 
-from __future__ import annotations
-
 from fastkv.raft import Membership, Message
 from tests.raft.harness import members
 from tests.raft.single_node import SingleNode

@@ -1,7 +1,5 @@
 """BUSY postpones elections and check-quorum for a limited time, and counts for nothing else."""
 
-from __future__ import annotations
-
 from fastkv.raft.messages import BUSY, PRE_VOTE, Message
 from fastkv.raft.types import FOLLOWER, LEADER
 from tests.raft.harness import Cluster, batch

@@ -1,7 +1,5 @@
 """Deferred followers wait only briefly, and a follower's read index request counts as its confirmation."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.raft import FOLLOWER, PRE_CANDIDATE, AddMember, Member, ReadState

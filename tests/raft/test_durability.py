@@ -1,7 +1,5 @@
 """Which entries count as durable while in-flight writes replace one another."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """`check_invariants` accepts a member in each role, and names what a wrong field contradicts."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.raft import InvariantViolation

@@ -1,7 +1,5 @@
 """A leader lease is safe although members have different election timeouts, and restart with other ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.raft import LEADER, Remove

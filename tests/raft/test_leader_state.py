@@ -1,7 +1,5 @@
 """Leader state is discarded whenever leadership ends."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The in-memory log, with older entries evicted to a reader, compared with a list."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A member with a quarantined state and an intact log keeps its promises and waits for a snapshot."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -2,8 +2,6 @@
 5.6 timing. Each test is named for what the paper says.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 

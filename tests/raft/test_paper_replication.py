@@ -3,8 +3,6 @@
 Each test is named for what the paper says. Logs are written as the terms of their entries.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

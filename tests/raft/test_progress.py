@@ -1,7 +1,5 @@
 """A leader's progress tracking for a follower: probing, pipelining, and stale replies."""
 
-from __future__ import annotations
-
 from fastkv.raft.progress import PROBE, REPLICATE, Progress
 
 

@@ -1,7 +1,5 @@
 """Quorum calculations, compared with brute force."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -7,8 +7,6 @@ entry of an old term needs the schedule of the paper's figure 8, which a few sec
 script `figure_8` has that schedule, and `test_scripts` the bug.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.raft import LEADER, Message, Raft, RaftLog, election, follower, leader

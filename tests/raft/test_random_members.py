@@ -9,8 +9,6 @@ Nodes join and are promoted, removed and replaced. Every property of `test_rando
 At the end the faults stop, and all members must have the same log.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Every golden script produces its recorded output; see `tests.raft.script`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Sites: what their learners are sent, the switch by joint consensus, and the election that starts an epoch."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.model.sites import MAX_SITES, REVISION_BLOCK, TERMS_PER_EPOCH, epoch_of, first_revision, next_epoch

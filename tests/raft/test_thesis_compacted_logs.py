@@ -3,8 +3,6 @@
 Each test is named for what the thesis says.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.raft import LEADER

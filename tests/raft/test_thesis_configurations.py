@@ -3,8 +3,6 @@
 Each test is named for what the thesis says. Rejected changes are in `test_thesis_refused_changes`.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -2,8 +2,6 @@
 win does not raise the term). Each test is named for what the thesis says.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

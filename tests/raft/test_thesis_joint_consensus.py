@@ -4,8 +4,6 @@ Decisions are compared with that definition for every subset of members. This al
 and 4.2.2 (a leader that is not a voter does not count itself). Each test is named for what the thesis says.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

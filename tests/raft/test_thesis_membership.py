@@ -4,8 +4,6 @@ Each test is named for what the thesis says. Quorums during a change are in `tes
 disruptive servers are in `test_thesis_disruptions`.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -4,8 +4,6 @@ A change must not cost the cluster its majority, overlap another change (4.1), o
 configuration contains each member and each address only once.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

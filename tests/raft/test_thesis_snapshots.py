@@ -5,8 +5,6 @@ The Raft core does not transfer snapshots: it reports that one is needed, and is
 leader's side is in `test_thesis_compacted_logs`.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """Helpers for the tests that follow the sections of Ongaro's thesis: leaders, configurations and state comparison."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Iterable

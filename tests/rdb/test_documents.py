@@ -1,7 +1,5 @@
 """The values of the JSON modules."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

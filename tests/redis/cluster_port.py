@@ -1,7 +1,5 @@
 """Starts three nodes with Redis Cluster ports, and queries them."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A real cluster for tests of unmodified Redis clients."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

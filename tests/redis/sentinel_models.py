@@ -3,8 +3,6 @@
 A docstring names the version and the source that the model follows. One timeout stands for all those of the library.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import time

@@ -1,7 +1,5 @@
 """A client-side cache keeps no stale entry, on any node and whichever node fails."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import threading

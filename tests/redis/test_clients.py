@@ -1,7 +1,5 @@
 """redis-cli, redis-py, ioredis and node-redis work unchanged, and Django's own tests of its cache pass."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Redis Cluster clients discover all nodes from one address, and route their commands."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """What the cluster port does for clients that ask only their primary for the slots."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

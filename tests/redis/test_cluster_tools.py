@@ -1,7 +1,5 @@
 """`redis-cli --cluster`, and the CLUSTER subcommands that runbooks use, on real nodes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

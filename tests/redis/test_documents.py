@@ -1,7 +1,5 @@
 """node-redis' JSON interface works unchanged."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -3,8 +3,6 @@
 Clients of a node that lives have their defaults. Those of the one that dies are set as docs/redis.md says.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

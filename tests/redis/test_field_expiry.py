@@ -1,7 +1,5 @@
 """The fields of hashes expire in a real cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.redis_collections import raw_redis

@@ -1,7 +1,5 @@
 """`timeout` closes the same connections as in Redis."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 from pathlib import Path

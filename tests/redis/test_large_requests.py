@@ -1,7 +1,5 @@
 """Libraries whose ordinary work is one large request, with default limits."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

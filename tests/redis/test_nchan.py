@@ -1,7 +1,5 @@
 """nginx with Debian's Nchan, and HAProxy. They search INFO for `role:master` in ways that exclude each other."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Redis clients move to another node when theirs is lost, and what they hold stays valid there."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """CLIENT PAUSE stops the writes of Redis clients on all nodes, and leaves the other APIs alone."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 

@@ -1,7 +1,5 @@
 """`server.redis_pop_recovery` on three real nodes: what becomes of a popped element when its node stops."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A sliding-window rate limiter, which tells requests apart by TIME, admits exactly its limit."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """Real nodes behave as one Sentinel deployment, and the clients of `sentinel_models` follow its master."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

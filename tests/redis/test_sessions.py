@@ -1,7 +1,5 @@
 """The sessions of docs/redis.md survive `kill -9` of the leader, also for a request that comes at that moment."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Iterator

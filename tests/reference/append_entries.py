@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.log.append_entries`: encodes and parses an APPEND body."""
 
-from __future__ import annotations
-
 import struct
 
 from xxhash import xxh3_64_intdigest

@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.state.changes.delete_revisions`: when keys were last deleted."""
 
-from __future__ import annotations
-
 import struct
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv/_core/state/digest.pxd`. The state hash is a sum of these digests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from tests.reference.internal_key import decode_key, is_short

@@ -1,7 +1,5 @@
 """Reference decoder of ENTRY_EFFECTS; see `fastkv._core.state.effects` and `fastkv._core.state.patch`."""
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.log.entry` and `command`: the encoding of log entries."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import NamedTuple

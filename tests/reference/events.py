@@ -1,7 +1,5 @@
 """The reference for `fastkv._core.grpc.events`: the same responses, built with the protobuf library."""
 
-from __future__ import annotations
-
 from fastkv.api.etcd.schema import pb
 from fastkv.wire.watches import decode_events
 

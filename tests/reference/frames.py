@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.frontend.frames`, which parses a complete stream in one call."""
 
-from __future__ import annotations
-
 import struct
 
 HEADER = struct.Struct("<IBBHQ")

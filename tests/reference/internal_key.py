@@ -4,8 +4,6 @@ The reference state machine keeps a dictionary per database. It needs this encod
 it: in the state hash, in the store's content, and in the ranges of an ENTRY_AS_USER.
 """
 
-from __future__ import annotations
-
 
 def encode_key(db: int, key: bytes) -> bytes:
     return key if db == 0 and not key.startswith(b"\xff") else bytes([0xFF, db]) + key

@@ -4,8 +4,6 @@ Unlike the guided search in `fastkv.chaos`, it does not use revisions to order w
 may be next. It is slow if many outcomes are unknown, but simple enough to trust.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fastkv.chaos.checks.wing_gong import Verdict

@@ -3,8 +3,6 @@
 It accepts only intact trees, and raises `CorruptTree` at the first inconsistency.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ It keeps every write of a key, newest last. The compiled memtable may overwrite 
 record and the records that declared views can still see.
 """
 
-from __future__ import annotations
-
 RECORD_HEADER_BYTES = 32
 
 

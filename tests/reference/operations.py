@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.operations`: the effect of each operation on a key."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.frontend.resp`, and the tests' own framing of replies."""
 
-from __future__ import annotations
-
 import re
 from io import BytesIO
 from typing import BinaryIO

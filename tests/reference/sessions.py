@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.state.sessions` and `idempotency`, using linear searches."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, field
 from typing import NamedTuple

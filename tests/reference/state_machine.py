@@ -3,8 +3,6 @@
 Each database is a dictionary, and a view is a copy of one. There are no memtable generations and no store.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections import defaultdict

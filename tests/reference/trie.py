@@ -1,7 +1,5 @@
 """Reference implementation of the store's `extended` tree, as `storage/lmdb/extended.py` describes its entries."""
 
-from __future__ import annotations
-
 from tests.reference.digest import CHUNK_BYTES, OF_EXTENDED_KEY, digest_bytes
 
 

@@ -1,7 +1,5 @@
 """Reference implementation of `fastkv._core.log.txn_codec`, and of the comparisons in `state.transaction`."""
 
-from __future__ import annotations
-
 import operator
 import struct
 from collections.abc import Callable, Sequence

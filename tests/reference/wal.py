@@ -4,8 +4,6 @@ It shares no code with the production reader, and raises `Unreadable` for a torn
 same directory with both therefore shows that the production writer follows the document.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, field
 from pathlib import Path

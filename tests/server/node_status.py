@@ -1,7 +1,5 @@
 """A sample `NodeStatus`, for tests of the code that reports it."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

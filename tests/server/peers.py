@@ -1,7 +1,5 @@
 """A scripted peer on a real socket."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """The metrics that every release must have."""
 
-from __future__ import annotations
-
 PROMISED = {
     "server_ready": "gauge",
     "site_lag_seconds": "gauge",

@@ -1,7 +1,5 @@
 """A new cluster elects its first leader without waiting for an election timeout."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.framework.cluster import Cluster

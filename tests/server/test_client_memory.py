@@ -1,7 +1,5 @@
 """Sweeps of the clients' buffers are paced, but not while the memory grows."""
 
-from __future__ import annotations
-
 import mmap
 from contextlib import closing
 from types import SimpleNamespace

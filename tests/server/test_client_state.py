@@ -3,8 +3,6 @@
 Each of KINDS is compared with the heap of a real node. The inventories fail for a new place that can hold such state.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

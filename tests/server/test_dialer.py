@@ -1,7 +1,5 @@
 """A node finds a peer behind addresses that are silent, hang, or belong to somebody else."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """`server.host: "::"` is every address of the machine, of either kind."""
 
-from __future__ import annotations
-
 import errno
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """How many connections a node takes depends on how many files it may have open."""
 
-from __future__ import annotations
-
 import resource
 import socket
 from pathlib import Path

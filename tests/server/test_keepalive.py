@@ -1,7 +1,5 @@
 """TCP keepalive closes the connections of a client whose machine has vanished."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The metrics of a node, read back by Prometheus' own parser."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What a node tells the others of itself, and what it shows of all of them."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Links between nodes: they come up, come back, and let go at once whatever is under way."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

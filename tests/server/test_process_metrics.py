@@ -1,7 +1,5 @@
 """What is said of the process, beside what prometheus-client's own collector says of it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Automatic defragmentation on a disk that another program has filled."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from types import SimpleNamespace

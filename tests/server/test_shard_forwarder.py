@@ -1,7 +1,5 @@
 """How many connections to other shards a node opens for its clients."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from urllib.parse import quote
 

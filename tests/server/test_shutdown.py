@@ -1,7 +1,5 @@
 """What the loop has scheduled for a node that has stopped does nothing more."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """SIGHUP stops what a terminal may send it to, and neither a daemon nor what nohup has started."""
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

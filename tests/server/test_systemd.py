@@ -1,7 +1,5 @@
 """A real datagram socket in systemd's place: what a node tells, when, and that nobody has to listen."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Ticks are counted, none is lost, and nothing spins between them."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Callable

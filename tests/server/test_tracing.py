@@ -1,7 +1,5 @@
 """Spans of requests and of forwarded batches, kept in memory by OpenTelemetry's own exporter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock

@@ -1,7 +1,5 @@
 """Users for tests of authentication."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One host for all APIs, and each API's own setting instead, as another node announces them."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

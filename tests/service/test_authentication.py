@@ -1,7 +1,5 @@
 """Who asks: by password, token or certificate, and what a wrong one costs."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from base64 import b64encode

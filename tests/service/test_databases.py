@@ -1,7 +1,5 @@
 """The service rejects a database beyond the limit, even if an API has not checked it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Messages from other nodes wait for a read round that began after they arrived."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Who shares an allowance, and whose is forgotten."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

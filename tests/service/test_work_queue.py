@@ -1,7 +1,5 @@
 """The order and the number of the jobs that a `WorkQueue` runs."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial, wraps
 

@@ -3,8 +3,6 @@
     python -m tests.shards.declarations        # rewrites the table in docs/shard-scopes.md
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Clusters of real processes that become shards, and the commands of their operator."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from itertools import count

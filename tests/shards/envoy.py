@@ -1,7 +1,5 @@
 """Runs Envoy with deploy/envoy/envoy.yaml in front of a deployment."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import closing
 from pathlib import Path

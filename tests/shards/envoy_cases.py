@@ -1,7 +1,5 @@
 """A valid example of each Redis command, for keys that SEED has created. `@` stands for their hash tag."""
 
-from __future__ import annotations
-
 import shlex
 from hashlib import sha1
 

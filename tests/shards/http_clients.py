@@ -1,7 +1,5 @@
 """HTTP requests that show the whole response, and watches that are read line by line."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Iterator

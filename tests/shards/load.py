@@ -1,7 +1,5 @@
 """Clients that check each result, on a slot that stays and on one that moves, while others saturate the shards."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import threading

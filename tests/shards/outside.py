@@ -1,7 +1,5 @@
 """A network namespace for clients, from which only mapped ports lead to the nodes. It needs root and HAProxy."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """A client that knows nothing of clusters uses shards through deploy/envoy/envoy.yaml, as docs/envoy.md describes."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@ One client sends the command, in a pipeline and in a transaction. Between its st
 shard, so that its replies show any state that leaks from the first.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

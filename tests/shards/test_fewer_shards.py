@@ -1,7 +1,5 @@
 """The offline way to fewer shards: export all shards, and import their files into a new deployment."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.redis_collections import DEADLINE_MS, contents, fill, raw_redis

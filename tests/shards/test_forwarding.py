@@ -1,7 +1,5 @@
 """Any node serves any key over HTTP. Requests enter at shard b, and LOW belongs to the three nodes of shard a."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

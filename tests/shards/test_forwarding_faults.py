@@ -1,7 +1,5 @@
 """Forwarded HTTP requests during splits, outages and upgrades."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """A running Redis Cluster becomes shards."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 

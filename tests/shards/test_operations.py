@@ -1,7 +1,5 @@
 """Initialization, outages, backups and restores of shards."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -4,8 +4,6 @@ Status 0 must mean that the output is true. A command must change no cluster but
 change of members must change nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Clients and commands in another network, which reach the nodes only through mapped ports or a load balancer."""
 
-from __future__ import annotations
-
 import http.client
 import json
 

@@ -1,7 +1,5 @@
 """Redis Cluster clients that start while a shard is down can use the other shards."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 import pytest

@@ -1,7 +1,5 @@
 """The Python client, the command line and HTTP on three shards, with TLS and authentication."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A restore never takes slots from a shard with newer data, and a wrong `shard init` is noticed and corrected."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

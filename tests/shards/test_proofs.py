@@ -1,7 +1,5 @@
 """A shard command exits with 0 only if it has checked its result, and checks the nodes before they get slots."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Deletions and scans that a node executes on all shards for its client."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

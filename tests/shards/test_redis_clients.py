@@ -1,7 +1,5 @@
 """Redis Cluster clients and tools on three shards, with TLS and authentication."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

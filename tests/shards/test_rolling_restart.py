@@ -1,7 +1,5 @@
 """While nodes restart one by one, all name the same primary, and one redirect leads to it."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

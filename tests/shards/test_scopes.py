@@ -4,8 +4,6 @@ A request needs a case for each of its scopes, in that scope's table below. Requ
 says otherwise, and must reach, or spare, shard b.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

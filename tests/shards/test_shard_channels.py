@@ -1,7 +1,5 @@
 """A subscriber of a shard channel hears of a split only when every node can tell it where the channel is."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

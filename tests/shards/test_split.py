@@ -1,7 +1,5 @@
 """What a split means for each feature, and the ways out of each failure."""
 
-from __future__ import annotations
-
 import os
 import socket
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Splits of a saturated shard. `Load` fails if a write is lost or repeated, or if a key expires early."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The slots of transactions and scripts, compared with a real Redis Cluster that has the same slots."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """The report before the first split."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

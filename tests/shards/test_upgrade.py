@@ -1,7 +1,5 @@
 """Shards of the previous release are upgraded and rolled back, and work with the commands of both releases."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 import pytest

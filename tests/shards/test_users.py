@@ -1,7 +1,5 @@
 """The newest users win, whichever shard is down or restored."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`member`, `leader`, `import` and `snapshot restore`, given an address or a file that is not the intended one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

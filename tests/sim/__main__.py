@@ -1,7 +1,5 @@
 """`python -m tests.sim`: run seeds, or measure how many seeds it takes to catch a planted bug."""
 
-from __future__ import annotations
-
 import argparse
 import gc
 import logging

@@ -4,8 +4,6 @@ Each written value is unique, so that `expiry_checks` can tell which write a rea
 keeps a cache, but still sends every read, and compares the two.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass, field

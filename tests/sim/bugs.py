@@ -4,8 +4,6 @@ Each bug is a context manager that patches production code while it is active. R
 `test_bugs` runs seeds until one violates an invariant, and `python -m tests.sim --bug NAME` reports how many it takes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Builds a simulated node: production components on simulated disks, instrumented for the oracle."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Depending on the seed, clients use sessions: a write with an unknown outcome is 
 arrives, and must be applied only once.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from functools import partial

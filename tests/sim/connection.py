@@ -1,7 +1,5 @@
 """A client's connection to the production Redis server of a simulated node. hiredis parses what the server sends."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from types import SimpleNamespace

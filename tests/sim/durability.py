@@ -6,8 +6,6 @@ index, the entry must be on the disks of a majority, counting disks that have si
 a client depends on that.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.raft import LEADER, quorum

@@ -1,7 +1,5 @@
 """Virtual time: an event queue with one seed and no real clock. The same seed gives the same run on every machine."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

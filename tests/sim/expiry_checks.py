@@ -1,7 +1,5 @@
 """Checks from the applications' replies that no key or field disappears early, and that no value returns."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from operator import attrgetter

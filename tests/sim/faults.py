@@ -4,8 +4,6 @@ Every fault has a number and its own random generator. A run can therefore be re
 the others stay the same, which is how `shrink` minimizes a failing seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from itertools import pairwise

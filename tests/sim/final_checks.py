@@ -1,7 +1,5 @@
 """Checks that run after the faults have stopped: convergence, node states and client results."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from fastkv.chaos.checks.linearizability import Verdict, check

@@ -4,8 +4,6 @@ No acknowledged element is lost, whatever happens to the pop or its node. An ele
 was deleted while its node was down, or while a leader had no recent status of that node.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ Commands are submitted to a node like those of a client, and retried if they wer
 The seed chooses the node and everything else that a test leaves to chance.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence

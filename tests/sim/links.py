@@ -5,8 +5,6 @@ link or rejects it with a reason. Frames sent without a link are dropped. A link
 sender notices a partition, or if the peer closes it; it is then dialed again.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode, Status

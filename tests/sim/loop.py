@@ -1,7 +1,5 @@
 """An asyncio event loop on virtual time, so that a simulated process can run the server's timers and coroutines."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """A simulated machine: its disk and its clock outlive the processes that run on it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv.node.interfaces import MemoryLagRecord

@@ -6,8 +6,6 @@ records survives a power loss, as after `wal.recovery` has truncated a torn end.
 are the same as in `Wal`; a test compares the two.
 """
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from collections import deque

@@ -5,8 +5,6 @@ the whole checkpoint; data and applied index always move together. The simulator
 `snapshot` and `finish` wait for `step`.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ Unlike TCP, a working link may drop, duplicate and reorder the frames of Raft an
 batches are never duplicated: TCP does not do that, and no higher layer guards against it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol

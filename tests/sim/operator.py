@@ -5,8 +5,6 @@ back. Any request may be rejected or have an unknown outcome. The operator there
 time to time and repairs it (`_repair`), at the end of a run until nothing is left to repair.
 """
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING, Any
 

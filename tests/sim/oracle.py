@@ -15,8 +15,6 @@ first be violated, so that a failure points to its cause and not to a symptom a 
 * **One membership change at a time**, through a joint configuration (thesis 4.3).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv._core.codes import Kind

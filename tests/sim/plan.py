@@ -8,8 +8,6 @@ Runs are dense: 2,000 operations take one to a few seconds of virtual time, with
 Timeouts are therefore short too, in proportion to the election timeout.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, replace
 from enum import Flag, auto

@@ -4,8 +4,6 @@ A crash ends the process, and a restart creates a new one. While it is paused (S
 passes and frames and requests queue up. When it resumes, it handles them in a burst and sees its clock jump.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

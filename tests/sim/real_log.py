@@ -5,8 +5,6 @@ assumption. The real `Wal` writes the contents of a simulated disk, the in-fligh
 recovery must find a prefix of the in-flight records. The simulation continues from that state.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Iterator

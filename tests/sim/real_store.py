@@ -4,8 +4,6 @@ The node's calls to the store are deferred until the simulator completes them. T
 while the simulation waits, so that a run stays deterministic.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

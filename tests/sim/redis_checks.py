@@ -9,8 +9,6 @@ A request that has changed nothing may be answered without an entry, and is then
 come from the reference state before each entry, so the model knows nothing of entries in flight.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from bisect import bisect_left, bisect_right

@@ -4,8 +4,6 @@ A client submits to `node.commands` as a connection does: one pipeline, transact
 has no timeout and never retries, so a node that fails to reply prevents the run from ending.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

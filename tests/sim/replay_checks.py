@@ -5,8 +5,6 @@ entries was applied in that interval and the reference model gives the same resu
 at some moment between its call and its return.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from typing import TYPE_CHECKING

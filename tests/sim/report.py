@@ -1,7 +1,5 @@
 """Formats a failure: the cluster's events, and the last messages or the clients' conflicting operations."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode

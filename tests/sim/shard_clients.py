@@ -1,7 +1,5 @@
 """Clients that send each request to any node of any cluster, and check each result as it arrives."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import partial
 from itertools import count

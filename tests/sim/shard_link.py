@@ -1,7 +1,5 @@
 """The simulated connection between shards: it delays requests and responses, and loses some while faults last."""
 
-from __future__ import annotations
-
 import asyncio
 
 from fastkv._core.codes import Status

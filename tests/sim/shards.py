@@ -8,8 +8,6 @@ Besides each cluster's `Oracle` and the checks of `shard_clients`:
 * In the end, each slot has an owner, and no key of another shard or orphaned page remains.
 """
 
-from __future__ import annotations
-
 import gc
 from contextlib import ExitStack
 from dataclasses import replace

@@ -4,8 +4,6 @@ A run is deterministic, and every fault has its own random generator (see `fault
 run with some faults skipped. The result may fail differently, but it still fails and is shorter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ A promotion loses writes on purpose, so a `Disaster` keeps one history for each 
 * a node that must be emptied offers each key for saving that the last history lacks.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Checks that a sleeping node has no work. Otherwise a lost wake-up would show only as latency."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from tests.sim.oracle import Violation

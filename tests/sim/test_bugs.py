@@ -1,7 +1,5 @@
 """The simulator catches each planted bug. No test names a seed, because any change can shift what a seed does."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 The timing is that of the server's defaults: an election timeout of 100 ms, and syncs of up to 20 ms.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

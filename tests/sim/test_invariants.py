@@ -1,7 +1,5 @@
 """The checks after every event find planted bugs in the event that has them, before any client could notice."""
 
-from __future__ import annotations
-
 import math
 from unittest import mock
 

@@ -14,8 +14,6 @@
 | | `test_an_idle_cluster_sends_heartbeats_and_little_else` |
 """
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -8,8 +8,6 @@
 | `TestManyElections3A` | `test_a_majority_has_a_leader_whichever_minority_is_partitioned` |
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.seeds import seeds

@@ -4,8 +4,6 @@ In each round, the lease of a lock falls due just after many other keys. While t
 tries to take the lock and the owner renews it. Planted bugs show that the checks can fail.
 """
 
-from __future__ import annotations
-
 import struct
 from contextlib import nullcontext
 from unittest import mock

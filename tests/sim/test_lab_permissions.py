@@ -1,7 +1,5 @@
 """Under crashes and partitions, no node lets a user revoke, extend or attach a key to another user's lease."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Kind, LeaseOp, Opcode, Status

@@ -11,8 +11,6 @@
 | `TestReliableChurn3C`, `TestUnreliableChurn3C` | `test_acknowledged_writes_survive_crashes_and_partitions` |
 """
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Status

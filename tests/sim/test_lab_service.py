@@ -14,8 +14,6 @@ the log.
 | what each of the labs looks for among appended values | `test_each_write_is_applied_once` |
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, NamedTuple
 

@@ -13,8 +13,6 @@ The last two tests are not from the labs. Seed 169 of
 `test_a_majority_has_a_leader_whichever_minority_is_partitioned` found the bug that the last one covers.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.seeds import seeds

@@ -1,7 +1,5 @@
 """The simulated disk under crashes and failures. `test_wal_model` tests its behaviour as a log."""
 
-from __future__ import annotations
-
 import errno
 import random
 

@@ -1,7 +1,5 @@
 """The in-memory store gives the same guarantees as the real one."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.kv.store import Changes, StoreFull, StoreMeta

@@ -1,7 +1,5 @@
 """Simulator runs with Redis clients. `redis_checks` has the invariants that hold under all faults."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from dataclasses import replace

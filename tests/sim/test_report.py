@@ -1,7 +1,5 @@
 """A failure can be read, reproduced and minimized."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.bugs import BUGS

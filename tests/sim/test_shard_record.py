@@ -1,7 +1,5 @@
 """A leader refuses to propose an invalid shard record. If one is committed, only the thorough checks stop a node."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest import mock
 

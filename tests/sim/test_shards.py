@@ -1,7 +1,5 @@
 """Splits keep their guarantees in the simulator, which catches each planted bug."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 from unittest import mock

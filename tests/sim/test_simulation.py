@@ -1,7 +1,5 @@
 """Simulator runs over many seeds: they pass, are deterministic, and really inject their faults."""
 
-from __future__ import annotations
-
 import gc
 import math
 import os

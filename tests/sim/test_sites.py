@@ -1,7 +1,5 @@
 """Switches and promotions keep their guarantees in the simulator, which catches each planted bug."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest import mock
 

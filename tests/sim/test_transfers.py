@@ -1,7 +1,5 @@
 """Snapshots and standbys finish without starting over, and the simulator notices if a fix for that is reverted."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Long transfers under steady writes, with short stalls. Each must finish without starting over."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv.kv.store import SnapshotInfo

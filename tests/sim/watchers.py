@@ -4,8 +4,6 @@ The received changes are stored in spans, within which every change must appear 
 node reports that the changes after a revision are compacted. `replay_checks` compares the spans with the log.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

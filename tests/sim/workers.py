@@ -4,8 +4,6 @@ Each command has an idempotency key. It can therefore be retried at any node unt
 can be found in the log: `replay_checks` compares the response with the results of these entries.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from functools import partial

@@ -10,8 +10,6 @@ A run injects faults under a client workload, then heals everything:
 * `applications` must get well-formed replies and keep current caches, and see nothing expire early (`expiry_checks`).
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 from collections import deque

@@ -1,7 +1,5 @@
 """Kubernetes' API server and a BullMQ queue continue across a switch and a promotion."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.etcd.kubernetes import ApiError, Kubernetes, needs_kubernetes

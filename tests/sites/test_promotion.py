@@ -1,7 +1,5 @@
 """A forced promotion, and the return of the old site."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """A second site follows the first, and stays out of its way."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

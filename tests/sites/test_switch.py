@@ -1,7 +1,5 @@
 """A planned switch loses nothing, and interrupts no client."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster of real processes in the sites a and b, and the commands of its operator."""
 
-from __future__ import annotations
-
 import json
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A log with an archive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

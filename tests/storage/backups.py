@@ -1,7 +1,5 @@
 """Fills a store, and saves its backup."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Logs that are written once, for the recovery tests to copy and modify."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

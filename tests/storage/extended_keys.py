@@ -1,7 +1,5 @@
 """Keys and records for the store's `extended` tree."""
 
-from __future__ import annotations
-
 import struct
 
 from fastkv._core.internal_key import internal_key

@@ -1,7 +1,5 @@
 """A state machine with history files, whose thread's callbacks the test runs."""
 
-from __future__ import annotations
-
 import queue
 
 from fastkv.storage.history_files import HistoryFiles

@@ -1,7 +1,5 @@
 """Helpers for the log store tests: segments of entries, a model of a log, and small logs on disk."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

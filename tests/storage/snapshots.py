@@ -1,7 +1,5 @@
 """Takes and receives snapshots of a store."""
 
-from __future__ import annotations
-
 from fastkv.kv.store import Snapshot, SnapshotInfo
 from tests.storage.stores import OpenStore
 

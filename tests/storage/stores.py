@@ -1,7 +1,5 @@
 """A store that tests drive manually, and deterministic contents for a sequence of checkpoints."""
 
-from __future__ import annotations
-
 import queue
 import random
 import struct

@@ -1,7 +1,5 @@
 """Helpers to receive a store's backup stream as a client connection does."""
 
-from __future__ import annotations
-
 import socket
 
 from fastkv.storage.lmdb.backup_stream import LmdbStream

@@ -1,7 +1,5 @@
 """The log archive: entries are archived before compaction, and are read back intact or rejected."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

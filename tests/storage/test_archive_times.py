@@ -1,7 +1,5 @@
 """Finding the entry for a time in an archive whose clock was wrong for a while."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

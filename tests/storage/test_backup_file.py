@@ -1,7 +1,5 @@
 """Backup files appear atomically under their name, and any later modification is detected."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

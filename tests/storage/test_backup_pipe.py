@@ -1,7 +1,5 @@
 """A backup that is written to a pipe has the same bytes as a backup file."""
 
-from __future__ import annotations
-
 import io
 import tempfile
 from contextlib import closing

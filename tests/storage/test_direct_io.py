@@ -1,7 +1,5 @@
 """Direct I/O gives the same bytes whether or not the file system supports it."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

@@ -1,7 +1,5 @@
 """A data directory belongs to one process at a time, and permanently to one node."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

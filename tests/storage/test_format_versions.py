@@ -1,7 +1,5 @@
 """Data from a newer release is rejected and left unchanged, whichever file carries the newer version."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue

@@ -1,7 +1,5 @@
 """The history's files: recovery, retention, corruption, a full disk, and segments from other nodes."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,7 +1,5 @@
 """The backup writer of a client-only installation writes the same file as the server's."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

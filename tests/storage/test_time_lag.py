@@ -1,7 +1,5 @@
 """The record of the lag: the last value survives, and a corrupt file or a failing disk is reported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

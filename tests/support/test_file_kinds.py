@@ -1,7 +1,5 @@
 """A file of a known kind that a command does not read is named as such."""
 
-from __future__ import annotations
-
 import bz2
 import contextlib
 import gzip

@@ -1,7 +1,5 @@
 """Whoever writes never waits: with pipes that nobody reads, readers that are gone, and a disk that is full."""
 
-from __future__ import annotations
-
 import os
 import resource
 import threading

@@ -1,7 +1,5 @@
 """No error message or log line contains a part of a secret."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

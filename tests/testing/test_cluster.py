@@ -1,7 +1,5 @@
 """`fastkv.testing`, and the examples of its page."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Example frames. Each release's fixtures record them, and docs/protocol.md shows some."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import CompareTarget, Consistency, FrameFlag, Kind, Opcode, Relation, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.command import encode_command

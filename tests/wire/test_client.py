@@ -1,7 +1,5 @@
 """What clients and servers say: every body survives the way there and back, and nothing else is taken for one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What nodes say: every message survives the way there and back, and nothing else is taken for one."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """PEER_REQUEST frames decode to what was encoded, and invalid ones are rejected."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Opcode

@@ -1,7 +1,5 @@
 """docs/protocol.md says what the code does: its example bytes, its tables of numbers, and its smallest client."""
 
-from __future__ import annotations
-
 import re
 import socket
 import threading

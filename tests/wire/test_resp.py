@@ -1,7 +1,5 @@
 """The reader finds the same values and offsets however the stream is split."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 
 import pytest

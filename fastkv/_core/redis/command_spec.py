@@ -4,8 +4,6 @@ Clients route by these words, so a command that Redis has must state Redis' own.
 how a command is executed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from fastkv._core.redis.key_specs import NO_KEYS, KeyRange

@@ -7,8 +7,6 @@ after the request's changes, so the client's node learns the exact order of read
     read:  u8 database | u8 precedes a write | u16 key length | key
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import islice

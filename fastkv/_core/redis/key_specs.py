@@ -1,7 +1,5 @@
 """Where a command's keys are. Each command's `Spec` has one of these."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ the event loop (`storage.lmdb.backup_stream`). Writes continue meanwhile. The ke
 backups (SO_MAX_PACING_RATE, socket(7)).
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import struct

@@ -4,8 +4,6 @@ A server limited to version 1 does not support version ranges. Like release 0.1,
 others.
 """
 
-from __future__ import annotations
-
 from fastkv._core.codes import HELLO_RANGE_MIN_VERSION
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, Hello

@@ -4,8 +4,6 @@ Each runs in its ordinary handler, as the connection's caller. So it can do noth
 HTTP port.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

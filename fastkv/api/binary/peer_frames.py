@@ -1,7 +1,5 @@
 """Passes each frame from a peer to the node, or to the part of the service that it is for."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final, Protocol

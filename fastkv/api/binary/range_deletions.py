@@ -4,8 +4,6 @@ Clients that route requests do that, and delete on each shard themselves. For on
 guards against a wrong cluster.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Callable

@@ -4,8 +4,6 @@ GET, SESSION and the operations of `_core.operations` never reach this module. T
 directly to the node's ingress. The exception is DELETE_RANGE on a shard.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

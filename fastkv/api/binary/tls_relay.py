@@ -4,8 +4,6 @@ Without TLS, the thread writes directly to the client's socket. With TLS it cann
 session keys.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Counts the binary protocol's clients and requests for the report before the first split."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.log.command import decode_command

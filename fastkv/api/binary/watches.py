@@ -1,7 +1,5 @@
 """WATCH requests of the binary protocol: maps each watch to its connection and request ID."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

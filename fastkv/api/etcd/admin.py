@@ -1,7 +1,5 @@
 """Administrative requests on behalf of an etcd call."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Logins with fastkv's users, and the authentication of calls over gRPC and the JSON gateway."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """etcd's member list. Each node sends its etcd URL to the others in its status reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the handlers of etcd's methods work with."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from hashlib import sha256

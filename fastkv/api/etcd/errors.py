@@ -1,7 +1,5 @@
 """etcd's errors. Clients recognize them by code and exact text, so fastkv adds nothing to those that etcd has."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fastkv._core.codes import Status

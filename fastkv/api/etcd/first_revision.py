@@ -1,7 +1,5 @@
 """Brings an empty store to revision 1, because etcd's clients read revision 0 as "none"."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Plain HTTP on the etcd port: routes the JSON gateway's requests to the same handlers as gRPC's."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

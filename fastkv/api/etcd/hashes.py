@@ -1,7 +1,5 @@
 """etcd's Hash and HashKV, by which an operator compares members. The values differ from etcd's for the same data."""
 
-from __future__ import annotations
-
 from typing import Any
 from zlib import crc32
 

@@ -1,7 +1,5 @@
 """gRPC's health service."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

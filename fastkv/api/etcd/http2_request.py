@@ -1,7 +1,5 @@
 """A request of the JSON gateway or a probe on an HTTP/2 stream, with the interface of one on HTTP/1.1."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """A call of the JSON gateway: one HTTP request, whose body has the request messages, or one WebSocket."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Both directions are generators that do little work in each step, so that the cal
 a large message. `google.protobuf.json_format` cannot be interrupted, and needs seconds for a large range.
 """
 
-from __future__ import annotations
-
 import binascii
 import json
 import re

@@ -1,7 +1,5 @@
 """etcd's KV service. The frequent requests are handled in `_core/grpc/kv.pyx`, and reach no Python code."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """etcd's Lease service. Its leases are those of fastkv, with TTLs in whole seconds that pause during outages."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

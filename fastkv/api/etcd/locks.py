@@ -1,7 +1,5 @@
 """etcd's Lock and Election services."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any

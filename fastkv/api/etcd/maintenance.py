@@ -1,7 +1,5 @@
 """etcd's Maintenance service: Status, Alarm and Defragment."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

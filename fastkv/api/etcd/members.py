@@ -1,7 +1,5 @@
 """Changes of members and of the leader through etcd's API. A peer URL is the address of a node's binary protocol."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import Any

@@ -1,7 +1,5 @@
 """Treats a large message of a WebSocket like a large body: it may have to wait for memory, and must arrive in time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

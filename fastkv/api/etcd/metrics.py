@@ -1,7 +1,5 @@
 """The request metrics of the etcd port. Importing this module does not load protobuf."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The routes of the etcd port that need no authentication: `/version` and the health probes."""
 
-from __future__ import annotations
-
 from urllib.parse import parse_qsl
 
 from fastkv.api.etcd.context import Context

@@ -1,7 +1,5 @@
 """Runs the Range calls of a node in steps, taking turns, and bounds their memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict, deque

@@ -1,7 +1,5 @@
 """etcd's Range, except for a current read of one key: counts, pages, past revisions, filters and sorting."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from io import BytesIO
 from operator import attrgetter

@@ -3,8 +3,6 @@
 A coroutine is not cancelled when its call ends, because it may have to undo a write that is still in flight.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

@@ -4,8 +4,6 @@ This avoids generated code, which works only with some versions of that package.
 numbered consecutively from 1 unless one ends with `=number`. `*` marks a repeated field, and `|` a member of a oneof.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

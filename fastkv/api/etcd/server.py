@@ -1,7 +1,5 @@
 """The etcd port: accepts connections, tells HTTP/2 from HTTP/1.1, and authenticates and expires calls."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ etcd's clients write the stream to a file unchanged, and require that it ends wi
 both the backup's trailer, which fastkv's own client would write, and that digest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import logging

@@ -1,7 +1,5 @@
 """Sorts the items of a Range response in short steps: each chunk is sorted by itself, and the chunks are merged."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each such operation is replaced by a plain one, the compiled handler executes th
 here. Past revisions are read beforehand: they never change, and each node has its own history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

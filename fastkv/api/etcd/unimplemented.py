@@ -1,7 +1,5 @@
 """The methods of etcd 3.5 that fastkv leaves out, and the command to use instead of each."""
 
-from __future__ import annotations
-
 from fastkv._core.grpc.call import Code
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.schema import METHODS

@@ -4,8 +4,6 @@ etcd's role `root` is fastkv's `admin`. Permissions are those of database 0; a r
 A change replaces a whole user or role, on the condition that nothing else has changed since it was read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

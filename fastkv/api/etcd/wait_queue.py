@@ -5,8 +5,6 @@ the lock. Only a linearizable read decides that, and watches merely say when to 
 nor a lost watch can admit two holders.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

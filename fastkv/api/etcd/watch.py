@@ -9,8 +9,6 @@ resumes after the last event or progress notification, so progress must never fa
 Nearly every other error makes Kubernetes list its objects again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from itertools import islice

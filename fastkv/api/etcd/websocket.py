@@ -7,8 +7,6 @@ To its connection, a WebSocket is a request whose response never ends. So it has
 accounting as a streamed response, and its messages use the budgets for bodies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Authenticates an HTTP request by its client certificate or its `Authorization` header."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

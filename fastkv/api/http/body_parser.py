@@ -4,8 +4,6 @@ Only the content type decides, never the content, because a store must return ex
 Multipart forms are rejected, because a client that uploads a file does not want the form's framing stored with it.
 """
 
-from __future__ import annotations
-
 import binascii
 import functools
 import json

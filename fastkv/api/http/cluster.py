@@ -1,7 +1,5 @@
 """Handlers for cluster and node state (status, log, health, metrics) and for `/`, which lists the routes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fastkv.api.http.forwarding import forward_if_named

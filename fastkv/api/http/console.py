@@ -5,8 +5,6 @@ serves it. The response headers enforce this: the browser loads nothing from oth
 never turns text into markup, and does not show the page in another site's frame.
 """
 
-from __future__ import annotations
-
 import gzip
 from pathlib import Path
 from typing import NamedTuple, cast

@@ -1,7 +1,5 @@
 """`/console/command`: runs one Redis command for the console, as the request's user. Both bodies are RESP2."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv._core.codes import Status

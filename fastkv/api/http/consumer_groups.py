@@ -1,7 +1,5 @@
 """`GET /groups/{key}`: the consumer groups of a Redis stream."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fastkv._core.codes import Status

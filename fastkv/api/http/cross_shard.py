@@ -1,7 +1,5 @@
 """What the handlers need for a request whose keys may be on several shards."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from fastkv.api.http.request import Context, Request

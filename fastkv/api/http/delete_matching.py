@@ -1,7 +1,5 @@
 """`DELETE /tree`: deletes a part of the keys that a search finds, each with its own write."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from fastkv.api.http.cross_shard import identity_of

@@ -5,8 +5,6 @@ at the start and deletes them page by page. Each delete is then a separate write
 result. A shard deletes its own keys first, and then those of the other shards.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from fastkv._core.codes import MAX_KEY_BYTES, Status

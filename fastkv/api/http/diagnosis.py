@@ -1,7 +1,5 @@
 """The routes for diagnosis, which pass their parameters on to `service.diagnostics.reports`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fastkv.api.http.body_parser import parse_json_object

@@ -3,8 +3,6 @@
 The condition is on the element and not on the key's revision, which changes too often in a busy collection.
 """
 
-from __future__ import annotations
-
 from binascii import a2b_base64
 from typing import Any
 

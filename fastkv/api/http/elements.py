@@ -4,8 +4,6 @@ A page is one read-only transaction of the Redis engine, so its type, length and
 the first page, which therefore has the commands of every type; all but one pair fail without reading anything.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

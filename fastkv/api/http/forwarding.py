@@ -4,8 +4,6 @@ The other shard runs the ordinary handler (`api/binary/http_requests.py`), and n
 slot has moved on, or a stream is interrupted, this node sends the request again from the stream's position.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

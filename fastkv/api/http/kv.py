@@ -1,7 +1,5 @@
 """Handlers for `/kv/{key}`: get, put, delete, increment and append."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

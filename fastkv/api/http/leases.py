@@ -1,7 +1,5 @@
 """Handlers for `/lease`. A lease is a TTL that many keys can share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Describes a request's target for the slow log, without the credentials that a client may have put into it."""
 
-from __future__ import annotations
-
 import re
 from itertools import chain
 from urllib.parse import unquote_to_bytes

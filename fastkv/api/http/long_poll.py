@@ -1,8 +1,6 @@
 """Long polling with `GET /kv/{key}?after=REVISION`: responds when the key changes after that revision, or on timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

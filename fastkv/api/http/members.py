@@ -1,7 +1,5 @@
 """Admin handlers for members, leadership, access, quotas and defragmentation. Any node accepts these requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fastkv._core.codes import Status

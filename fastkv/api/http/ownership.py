@@ -4,8 +4,6 @@ Such a request then needs no leader here. The check is no proof of ownership, be
 checks again where the outcome is decided.
 """
 
-from __future__ import annotations
-
 from fastkv._core.codes import Status
 from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.request import Context

@@ -4,8 +4,6 @@ Validation is strict. Parameters make a write safe or a read exact, so none may 
 unsupported parameter is rejected.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -7,8 +7,6 @@ like any other request.
 The parser does no I/O: it takes bytes and returns events.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 from typing import Final

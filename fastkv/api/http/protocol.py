@@ -8,8 +8,6 @@ Backpressure works in both directions: while the client is not reading, no reque
 another page, and the socket is not read. Nor is it read while a large body waits for memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Passes a request through the node's `WorkQueue`, which all routes do unless they declare otherwise."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Applies the limits of a user or an address to a request. `_core/frontend/rate_limit.pyx` explains them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, Pacer, RateLimiter

@@ -1,7 +1,5 @@
 """The JSON representation of a record, shared by every response that contains one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fastkv.api.http.request import ServerContext

@@ -1,7 +1,5 @@
 """Redirects a request to the shard that has its key, or marks a response that covers only one shard."""
 
-from __future__ import annotations
-
 from urllib.parse import quote_from_bytes
 
 from fastkv.api.http.request import Request

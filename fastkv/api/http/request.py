@@ -1,7 +1,5 @@
 """An HTTP request and its response, and the context in which handlers run."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Awaitable, Callable

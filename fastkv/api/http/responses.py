@@ -1,7 +1,5 @@
 """Builds responses: status line and headers, JSON bodies with a trailing newline, and errors."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from http import HTTPStatus
 from typing import Any, Final

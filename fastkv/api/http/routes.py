@@ -1,7 +1,5 @@
 """The routing table, and the checks that run before a handler."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple

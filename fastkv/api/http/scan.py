@@ -6,8 +6,6 @@ range and all options, so it is sufficient by itself. The client may repeat the 
 A shard lists only its own keys. With `all_shards`, the pages cover all shards instead, and have no common view.
 """
 
-from __future__ import annotations
-
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable

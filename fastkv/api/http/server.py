@@ -1,7 +1,5 @@
 """The HTTP server: listens, enforces connection limits and timeouts, and shuts down gracefully."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from email.utils import formatdate

@@ -1,7 +1,5 @@
 """`GET /tree`: one level of the keys as a tree, or the number of keys in one of its folders."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """`POST /txn`: executes a transaction atomically, at one revision."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 from fastkv._core.codes import Status

@@ -1,7 +1,5 @@
 """The HTTP side of a JSON transaction: converts parse errors to HTTP errors, and step results to JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

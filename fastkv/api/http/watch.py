@@ -5,8 +5,6 @@ carry it in `id`, which is set on the last change of each revision and on progre
 while idle. A browser sends the last `id` that it received when it reconnects, and resumes there on any node.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Where a Redis client has connected, and what it has revealed about itself."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from enum import Enum, auto

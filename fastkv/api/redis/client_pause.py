@@ -3,8 +3,6 @@
 During a pause, the connections leave every command to `dispatch`, which holds it here. The compiled path has no check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection

@@ -5,8 +5,6 @@ handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMA
 which has the form `USAGE: summary.` or `USAGE.` A handler that loops over its arguments must use `slices.in_chunks`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The commands of a connection execute in order: `dispatch` is called for a comman
 reply. The connection sends most commands to the engine itself, as far as `Session.choose_fast_path` allows.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -11,8 +11,6 @@ Clients resend commands automatically in three cases (docs/redis.md lists the ru
   long request.
 """
 
-from __future__ import annotations
-
 from fastkv._core.codes import Status
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.replies import status_message

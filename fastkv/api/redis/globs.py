@@ -1,7 +1,5 @@
 """Matches Redis glob patterns outside the engine, with a bound on the steps for which that can block the node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from fastkv._core.limits import Limit, refusal

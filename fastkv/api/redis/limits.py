@@ -1,7 +1,5 @@
 """Bounds on what one Redis command or connection can make a node allocate. docs/limits.md lists them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

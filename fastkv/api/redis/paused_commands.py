@@ -1,7 +1,5 @@
 """Decides which commands CLIENT PAUSE holds, and holds them. `client_pause` has the state of the pause."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv._core.codes import Status

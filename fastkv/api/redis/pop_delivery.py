@@ -1,7 +1,5 @@
 """Decides whether a client has received the elements popped for it. `node/redis/pop_recovery.py` returns them."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

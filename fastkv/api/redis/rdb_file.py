@@ -1,7 +1,5 @@
 """Encodes a checkpoint as an RDB file. It runs on the thread of a backup stream, so it may wait for the disk."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Redis reply types and their encoding in RESP2 and RESP3."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Union
 

@@ -1,7 +1,5 @@
 """Accepts Redis connections on the binary protocol port, detected by their first bytes, and on dedicated ports."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Awaits a callback-style request to the service."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

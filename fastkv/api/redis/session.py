@@ -1,7 +1,5 @@
 """The per-connection state of Redis clients, and the state that they share."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -3,8 +3,6 @@
 The command takes the path of any other, so permissions, limits, MONITOR and the slow log apply to it unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The keys that a client has passed to WATCH."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv._core.limits import RequestLimits

@@ -4,8 +4,6 @@ The verdict does not depend on the classification. A violation with several poss
 of them.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise

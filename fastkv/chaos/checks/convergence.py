@@ -1,7 +1,5 @@
 """The final check of a run: once faults stop, all replicas must be equal and contain every acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

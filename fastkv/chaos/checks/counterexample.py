@@ -10,8 +10,6 @@ Each reduction only relaxes the history, so a violation that remains is also a v
 The result is minimal: removing any one more operation makes the window linearizable.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -6,8 +6,6 @@
 * A *ttl* becomes a put and an *expire*: from the deadline on, the key may disappear while it still has that value.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -8,8 +8,6 @@ ambiguous if several write the same value to one key and one of them is a cas, o
 put or cas. The verdict is then UNKNOWN, which never passes. Unique values and separate counter keys avoid this.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field

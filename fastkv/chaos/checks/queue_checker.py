@@ -6,8 +6,6 @@ and may be delivered again if a fault follows.
 A queue history has one JSON object per line, with the fields of `QueueOperation`. Every job has a unique name.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Sequence

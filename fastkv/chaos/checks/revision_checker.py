@@ -8,8 +8,6 @@
 This detects violations that per-key checks miss, such as two simultaneous leaders that serve different keys.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable

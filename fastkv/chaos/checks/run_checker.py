@@ -3,8 +3,6 @@
 Performance is reported, but does not affect the verdict because it depends on the machine.
 """
 
-from __future__ import annotations
-
 import statistics
 from bisect import bisect_right
 from collections import Counter

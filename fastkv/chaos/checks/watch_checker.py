@@ -4,8 +4,6 @@ A watch restarts if no node has the history to resume it. So a watcher covers se
 each range it must receive every change exactly once and in order.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -19,8 +19,6 @@ There are thus no more candidates than clients, and the cost of a step is indepe
 `tests/reference/linearizability.py` is the unguided search. Tests compare the two with each other and with brute force.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 from collections import defaultdict

@@ -3,8 +3,6 @@
 Requires matplotlib, an optional dependency.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Human-readable formatting of operations: time, client, request, response and node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv.chaos.checks.counterexample import UNKNOWN_STATE, Window

@@ -3,8 +3,6 @@
 It goes to stderr, so that stdout contains only the result.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from typing import TextIO

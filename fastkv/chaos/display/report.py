@@ -1,7 +1,5 @@
 """The report of a linearizability check: the verdict, the kind of violation and a minimal counterexample."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The time series of a run: throughput, latency, faults and leaders. This is the input of the chart."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

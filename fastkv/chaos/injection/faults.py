@@ -4,8 +4,6 @@ A fault receives a `FaultStep` with its duration and the random numbers that sel
 description of the target. Even if it is cancelled or fails, it leaves no network rule and no paused process behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

@@ -7,8 +7,6 @@ left behind, however the run ends, and concurrent runs cannot interfere.
 nftables rules drop traffic to a node on ingress at that node, and traffic to clients on egress at the sender.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

@@ -4,8 +4,6 @@
 its own network stack and drops packets. Rules refer to clients by the name `proxy.CLIENT`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol

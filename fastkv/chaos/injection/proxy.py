@@ -9,8 +9,6 @@ machines had been silently replaced.
 All proxies run on one event loop. Delays below a millisecond require `precise_loop`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import selectors

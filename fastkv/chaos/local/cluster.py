@@ -1,7 +1,5 @@
 """Real nodes on this machine. Chaos runs, `fastkv.testing`, the tests and the benchmarks all start theirs with this."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path

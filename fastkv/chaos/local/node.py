@@ -1,7 +1,5 @@
 """One node of a local cluster: its process, its files and its HTTP port."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -7,8 +7,6 @@ That range is divided into blocks. A process claims a block by keeping its first
 allocates the other ports in rotation. Concurrent processes, such as pytest-xdist workers, never receive the same port.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 import socket

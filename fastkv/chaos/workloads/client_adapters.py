@@ -3,8 +3,6 @@
 With either adapter, an operation returns its response, raises `NotDone` or raises `OutcomeUnknown`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Compacts the history through etcd's API, as Kubernetes does. All later revisions must stay available."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

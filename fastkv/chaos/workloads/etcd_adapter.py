@@ -1,7 +1,5 @@
 """The workload's adapter for etcd's API. It uses the JSON gateway, which needs no gRPC library."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -3,8 +3,6 @@
 Errors report whether the request may have reached the node, which distinguishes *not done* from *outcome unknown*.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@
 database 0. The checkers see only names, so to them the same key in two databases is two keys.
 """
 
-from __future__ import annotations
-
 import re
 
 DATABASES = (0, 1, 15)

@@ -1,7 +1,5 @@
 """Producers and consumers of Redis lists. They never retry a command, and record it for `queue_checker`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

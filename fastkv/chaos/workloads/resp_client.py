@@ -1,7 +1,5 @@
 """A minimal RESP2 client for one node. Its errors distinguish *not done* from *outcome unknown*."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any, Self

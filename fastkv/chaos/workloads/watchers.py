@@ -1,7 +1,5 @@
 """The watchers of a run, which watch the hot keys and read them at past revisions. See `watch_checker`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

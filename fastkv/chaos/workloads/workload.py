@@ -5,8 +5,6 @@ history stays short enough to check. Each client also writes its own *write-once
 they were acknowledged. Keys of both kinds are in several databases, and some are long; see `keys`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Regenerates the reference pages. `scripts/docs.sh update` runs this module."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fastkv.cli import cli

@@ -1,7 +1,5 @@
 """Generates the tables of docs/configuration.md from the settings, and preserves the text between them."""
 
-from __future__ import annotations
-
 import re
 
 from fastkv.config import NodeConfig

@@ -1,7 +1,5 @@
 """Renders the command reference as Markdown: docs/cli.md."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

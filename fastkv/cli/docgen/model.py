@@ -1,7 +1,5 @@
 """Describes the commands as plain data for the renderers."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Renders the command reference as a man page, using the man(7) macros."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from fastkv.cli.docgen.model import Command, Paragraph

@@ -1,7 +1,5 @@
 """Connects to the nodes' Redis API with the command's TLS options and credentials."""
 
-from __future__ import annotations
-
 from fastkv.cli.client_factory import client_tls, credentials
 from fastkv.import_export.redis.resp_client import RespClient
 

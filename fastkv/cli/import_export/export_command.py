@@ -1,7 +1,5 @@
 """`fastkv export`: writes keys and values from one consistent view as JSON Lines, CSV or an RDB file."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

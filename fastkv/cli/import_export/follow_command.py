@@ -1,7 +1,5 @@
 """`fastkv import` with --follow, --cutover or --detach."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import closing
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Shows the phase of `fastkv import --follow`, and how far it is behind Redis."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

@@ -4,8 +4,6 @@ A file is read twice. The first pass writes nothing, so a truncated or unrecogni
 the entries for the progress bar. Unchanged keys are not rewritten, so rerunning an interrupted import resumes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import shutil

@@ -1,7 +1,5 @@
 """Imports Redis' function libraries, which belong to no database."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 

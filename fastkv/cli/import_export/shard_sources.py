@@ -1,7 +1,5 @@
 """The clusters that an export or an import visits in turn: the only one, or each shard."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Combines the database in a Redis URL with the options --source-db and --db."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import click

@@ -10,8 +10,6 @@
 * `formatting`: table cells and `--watch`
 """
 
-from __future__ import annotations
-
 import click
 
 from fastkv.cli.inspect.activity import clients, hot_keys, slow_log

@@ -1,7 +1,5 @@
 """`fastkv inspect hotkeys`, `slowlog` and `clients`: what the clients of all nodes and APIs are doing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import Any

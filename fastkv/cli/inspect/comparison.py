@@ -5,8 +5,6 @@ different revisions, the older view must contain every item of the newer view th
 can therefore be compared while it accepts writes: only a mismatch that lag cannot explain counts as a difference.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """`fastkv inspect data`: lists each node's keys and checks that the nodes agree."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """`fastkv inspect disk`: measures fsync latency and recommends Raft timeouts."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Table cells and the `--watch` option of the `inspect` commands."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """`fastkv inspect raft`: shows the Raft log of running nodes or of a stopped node."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`fastkv inspect test`: a smoke test of put, get and delete through every node."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import secrets

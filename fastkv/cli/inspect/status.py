@@ -1,7 +1,5 @@
 """`fastkv inspect status`: each node's health and the current leader."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

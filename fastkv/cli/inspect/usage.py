@@ -1,7 +1,5 @@
 """`fastkv inspect usage`: what fills the store."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from operator import itemgetter

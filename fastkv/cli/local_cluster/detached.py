@@ -4,8 +4,6 @@ The record is `<data-dir>/cluster.json`. `cluster stop` stops only a cluster tha
 that were restarted manually. It never stops a cluster that runs in the foreground or under systemd.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

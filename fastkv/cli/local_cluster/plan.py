@@ -1,7 +1,5 @@
 """Determines a local cluster's nodes, ports and configuration file, and checks that it can start."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import shlex

@@ -1,7 +1,5 @@
 """Converts the connection string of `fastkv cluster up --postgres` to storage settings."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

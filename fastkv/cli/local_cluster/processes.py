@@ -4,8 +4,6 @@ A PID can be reused after its process exits. A process is therefore identified b
 is signalled through a pidfd, which refers to the same process between the check and the signal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """Polls the nodes over HTTP to detect when a cluster is ready."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

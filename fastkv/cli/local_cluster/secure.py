@@ -1,7 +1,5 @@
 """The certificates and the administrator of `fastkv cluster up --secure`, which are kept in the data directory."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`fastkv cluster up --shards`: several local clusters in one data directory."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs nodes in the foreground: merges their logs, reports exits, and shuts them down gracefully."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

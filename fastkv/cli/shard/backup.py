@@ -1,7 +1,5 @@
 """`fastkv shard backup`."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One run of `fastkv shard backup`: finds the shards, and saves each that responds into a set."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

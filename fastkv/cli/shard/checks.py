@@ -1,7 +1,5 @@
 """Checks each node of a cluster before that gets slots, and what the shards know afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Requests to the clusters of a sharded deployment."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

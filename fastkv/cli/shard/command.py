@@ -1,7 +1,5 @@
 """`fastkv shard`, with `init` and `status`."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -3,8 +3,6 @@
 That something answers at a node's address proves nothing. Each node must say that it was restored from that backup.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

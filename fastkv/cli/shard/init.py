@@ -1,7 +1,5 @@
 """`fastkv shard init`: checks the clusters, tells each its slots, and confirms that all nodes agree."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The options and the output that the shard commands share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import count

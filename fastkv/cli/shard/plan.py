@@ -4,8 +4,6 @@ A running shard keeps its slots. The others go to the newest claims of restored 
 get what is left. A restored claim may be older than what another cluster knows; `_displaced` finds those cases.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """`fastkv shard restore`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """The steps of a split, as the command line drives them."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """`fastkv shard split`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """`fastkv shard status`: what each cluster says about itself, and what to do next."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Before the first split: reports the requests since `fastkv shard init` that the split would break or change."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

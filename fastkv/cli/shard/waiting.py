@@ -1,7 +1,5 @@
 """Repeats a step of a shard command until the clusters are ready for it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The `fastkv site` commands: their options and their output."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

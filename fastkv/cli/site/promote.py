@@ -1,7 +1,5 @@
 """`fastkv site promote`: a new epoch in each shard, which starts from the site's most advanced log."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """`fastkv site rejoin`: saves what only a superseded site has, and then lets its nodes start over as members."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

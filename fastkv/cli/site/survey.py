@@ -1,7 +1,5 @@
 """Finds the nodes of a cluster or of all its shards, and asks each for its own status. This needs no leader."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """`fastkv site switch`: a change of the voters in each shard, which loses nothing."""
 
-from __future__ import annotations
-
 from fastkv.cli.node_identity import send_admin
 from fastkv.cli.site.survey import Cluster, Report, find_leader, newest, polls, sites_of
 from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown, Unavailable

@@ -1,7 +1,5 @@
 """Builds a transaction from parsed steps, and formats its results."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

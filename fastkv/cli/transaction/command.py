@@ -1,7 +1,5 @@
 """The `fastkv txn` command."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 

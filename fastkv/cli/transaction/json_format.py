@@ -1,7 +1,5 @@
 """Reads a transaction in the JSON format of `POST /txn`, using the parser in `wire.transaction_json`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

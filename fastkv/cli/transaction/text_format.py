@@ -10,8 +10,6 @@
 may be quoted, and uses the escapes that `fastkv scan` prints.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ Each party creates a key with a lease, and the last one to arrive deletes all ke
 proceed at the same revision, and a party that dies while waiting is not counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

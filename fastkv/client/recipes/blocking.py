@@ -1,7 +1,5 @@
 """Blocking wrappers for the recipes, and the `Client` methods that create them."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator

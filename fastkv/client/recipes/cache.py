@@ -1,7 +1,5 @@
 """Caches: an in-process copy of the keys with a prefix, kept current by a watch."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView

@@ -1,7 +1,5 @@
 """The client interface that recipes depend on, and the layout of their keys."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from fastkv.client.marshalling import text_bytes

@@ -1,7 +1,5 @@
 """Leader elections: a lock whose holder publishes its name."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 
 from fastkv.client.recipes.client_protocol import RecipeClient

@@ -1,7 +1,5 @@
 """The `AsyncClient` methods that create recipes."""
 
-from __future__ import annotations
-
 from fastkv.client.recipes.barrier import Barrier
 from fastkv.client.recipes.cache import Cache
 from fastkv.client.recipes.client_protocol import RecipeClient, recipe_prefix

@@ -5,8 +5,6 @@ therefore counts from when it sent the last successful keep-alive, and stops sli
 gives up before the cluster lets another client acquire what the lease protects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

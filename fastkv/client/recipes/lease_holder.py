@@ -1,7 +1,5 @@
 """The base class of locks and queue claims, which are held for as long as a lease lasts."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

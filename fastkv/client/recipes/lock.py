@@ -10,8 +10,6 @@ The keys of a lock called NAME:
     fastkv/lock/NAME#line/0000000000000a3f      one per waiter, ordered by lease ID
 """
 
-from __future__ import annotations
-
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import Acquired, Held, is_deletion, process_name, wait_for_change

@@ -7,8 +7,6 @@ The keys of a queue called NAME:
     fastkv/queue/NAME#taken/0000000000000001    its consumer; if that lease ends, the item can be claimed again
 """
 
-from __future__ import annotations
-
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import Acquired, Held, process_name, wait_for_change

@@ -1,7 +1,5 @@
 """The Redis commands that create a collection from its rows."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby

@@ -1,7 +1,5 @@
 """Adds the elements to the collections of an export. They are read after the scan, so they may have changed since."""
 
-from __future__ import annotations
-
 import pickle
 import tempfile
 from collections import deque

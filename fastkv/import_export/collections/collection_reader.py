@@ -1,7 +1,5 @@
 """Reads a collection page by page with Redis commands, from fastkv or from Redis."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from itertools import zip_longest

@@ -4,8 +4,6 @@ A small collection is written in one transaction. Any other is built under a tem
 renamed. An interrupted attempt is never continued, because its last request may or may not have been executed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

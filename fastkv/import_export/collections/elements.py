@@ -11,8 +11,6 @@
 `"pending", group, consumer, ID, delivery time in Unix ms, delivery count` |
 """
 
-from __future__ import annotations
-
 import marshal
 import tempfile
 import weakref

@@ -1,7 +1,5 @@
 """Creates or compares many small collections in one request, because a transaction for each is slow."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import Future
 

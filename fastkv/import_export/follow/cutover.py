@@ -5,8 +5,6 @@ Redis still serves. Each round has fewer keys, ends sooner, and can therefore re
 covers only the last changes, and the keys that are about to expire.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

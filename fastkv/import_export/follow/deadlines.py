@@ -6,8 +6,6 @@ RENAME, and survives a restart of the importer. The cutover *releases* it by sub
 The fields of hashes are treated in the same way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice

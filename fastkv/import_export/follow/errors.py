@@ -1,7 +1,5 @@
 """Why following stops, or starts over."""
 
-from __future__ import annotations
-
 from fastkv.errors import FastKVError
 
 LOAD_AGAIN = "Remove the cause and run the command again, which loads a new snapshot"

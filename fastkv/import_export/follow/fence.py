@@ -1,7 +1,5 @@
 """Keeps every server of the source from accepting a write, which would be lost after the cutover (ADR 89)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Copies function libraries. They belong to no database, so the state lists those that came from Redis."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from io import BytesIO

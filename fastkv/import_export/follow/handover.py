@@ -1,7 +1,5 @@
 """Runs --follow, which gives way to a cutover, and shares its result."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Keeps the target a copy of Redis: loads a snapshot if it must, and then applies the stream in batches."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The replication link: a thread that receives at most one snapshot, and then the stream, across reconnections."""
 
-from __future__ import annotations
-
 import socket
 import tempfile
 import threading

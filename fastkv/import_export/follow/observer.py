@@ -1,7 +1,5 @@
 """Keeps Redis from relying on the importer, which it lists as a replica, but can never promote (ADR 89)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The Redis that is followed: its position in the stream, and sockets for replication."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

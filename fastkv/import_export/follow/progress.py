@@ -1,7 +1,5 @@
 """The phase of an import that follows Redis, and how far it has come."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal
 

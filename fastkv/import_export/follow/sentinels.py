@@ -3,8 +3,6 @@
 A write pause blocks a Sentinel's PUBLISH, and with it the PING on the same connection, so the primary appears down.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Requests to one server of the source: its primary, a replica or a Sentinel."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager

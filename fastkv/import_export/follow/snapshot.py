@@ -1,7 +1,5 @@
 """Loads Redis' snapshot into empty databases."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import BinaryIO
 

@@ -1,7 +1,5 @@
 """A queue of bytes in a temporary file, because Redis disconnects a replica that reads too slowly."""
 
-from __future__ import annotations
-
 import tempfile
 import threading
 

@@ -6,8 +6,6 @@ batch can be resent until a reply arrives, and an importer that another one has 
 The script also counts the keys, and applies nothing once one is missing: INCR would silently recreate an evicted key.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import secrets

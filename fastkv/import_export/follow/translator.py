@@ -5,8 +5,6 @@ can be dropped, and a command without a rule here is passed on: fastkv either ex
 Every write command of fastkv is in one of IGNORED, REWRITES, SPECIAL, VERBATIM and NEVER_REPLICATED.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from io import BytesIO

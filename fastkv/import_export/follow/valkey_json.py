@@ -1,7 +1,5 @@
 """Repeats the writes of valkey-json, where the same command has another effect in Redis and fastkv."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 Their base is the state of the last rewrite. Every later write is a command, and only a Redis server can replay those.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A spreadsheet computes `=1+1`, and converts `01234` or `MARCH1` to a number or d
 formula `="01234"` as exactly that text, so such cells are written as formulas that only join string literals.
 """
 
-from __future__ import annotations
-
 import re
 
 LITERAL_CHARACTERS = 120

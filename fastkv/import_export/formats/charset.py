@@ -4,8 +4,6 @@ Windows editors and shells write UTF-16, or UTF-8 with a byte-order mark. Legacy
 UTF-8 byte becomes a lone surrogate, and `records.encode_text` refuses the entry that contains it.
 """
 
-from __future__ import annotations
-
 import codecs
 from typing import BinaryIO, TextIO
 

@@ -1,7 +1,5 @@
 """Collections in JSON Lines: one line per chunk of elements. All but the last line of a key have `"more": true`."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator

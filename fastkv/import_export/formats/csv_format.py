@@ -6,8 +6,6 @@ also accepts other delimiters, additional columns and a title above the header, 
 them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import io

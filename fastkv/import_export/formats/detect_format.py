@@ -1,7 +1,5 @@
 """Detects whether a text file is JSON or CSV, and reads its entries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal, TextIO
 

@@ -1,7 +1,5 @@
 """Reads the output of `etcdctl -w json`: responses to `get`, and to `lease timetolive` for the keys' leases."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

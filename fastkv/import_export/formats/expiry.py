@@ -1,7 +1,5 @@
 """The fields of a file that specify when a key expires (`ttl`, `expires_at` and `lease`), and its `db`."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

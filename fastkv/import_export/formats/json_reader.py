@@ -4,8 +4,6 @@ JSON Lines is streamed, so the file may be of any size. Other layouts, such as a
 loaded into memory.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The file is a sequence of records, each starting with a type byte. Records have 
 cannot store, such as those of modules, must be parsed in order to skip them. A `Skipper` does that.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """Downloads the RDB file that a node encodes, as `redis-cli --rdb` does."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from io import BytesIO

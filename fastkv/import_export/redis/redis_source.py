@@ -1,7 +1,5 @@
 """Reads a running Redis with ordinary read commands, because replication and DUMP differ between versions."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Errors quote only text that cannot be part of a password, because one unescaped character can put it anywhere.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Blocking connections to the nodes' Redis API, which is the only one that has the elements of collections."""
 
-from __future__ import annotations
-
 import re
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Reads the reply to SYNC or PSYNC, which is not RESP: lines, an RDB file, and then the replication stream."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from fastkv.wire.resp import InvalidResp

@@ -21,8 +21,6 @@ A larger difference from the wall clocks, in either direction, is not removed bu
 Cluster time plus that offset is the *Unix time* that clients see.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import struct

@@ -4,8 +4,6 @@ A Unix time that is ahead deletes keys whose absolute deadline has not come, whe
 longer. The leader therefore follows the voters' clocks back almost immediately, and forward only once they persist.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 TOLERATED_ERROR_MS: Final = 1000

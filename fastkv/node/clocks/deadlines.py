@@ -4,8 +4,6 @@ A step of that time would shorten all of it, so a new kind of TTL belongs here. 
 API token, does not: it is the more exact, the closer cluster time is to the wall clock.
 """
 
-from __future__ import annotations
-
 from fastkv._core.redis.internal_commands.renew_logins import last_expiry_ms
 from fastkv._core.state.apply import Table
 

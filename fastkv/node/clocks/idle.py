@@ -1,7 +1,5 @@
 """Idle tick suppression: a node with nothing to do sleeps through ticks to save CPU time."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv.kv.state_machine import StateMachine

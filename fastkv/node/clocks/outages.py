@@ -4,8 +4,6 @@ Every node notes when it last knew the cluster to be available. A new leader, or
 since then into its next time entry. All times are cluster time.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MIN_STALL_MS: Final = 1000

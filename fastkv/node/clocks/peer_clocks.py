@@ -6,8 +6,6 @@ whose clock is below the bound is at least that much older than it looks. Each s
 the receiver's clock: the status was sent after that moment, which gives an upper bound on its age.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

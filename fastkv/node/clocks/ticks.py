@@ -1,7 +1,5 @@
 """A node's logical clock."""
 
-from __future__ import annotations
-
 
 class Ticks:
     """The ticks that a node has counted. Only `Node.tick` advances them."""

@@ -6,8 +6,6 @@ uses it (docs/adr/0025). Links try the address in the log first, so the member i
 disk ID, so the node at the new address is the same member.
 """
 
-from __future__ import annotations
-
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.raft import LEADER, ChangeRefused, Member, Raft, RecordAddress

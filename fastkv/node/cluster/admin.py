@@ -17,8 +17,6 @@ The reply's status is OK, CHANGE_REFUSED (nothing changed), INVALID_REQUEST, NO_
 OUTCOME_UNKNOWN if leadership or a link was lost before completion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Changes to users and roles. The leader validates and proposes them, and replies once they are applied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

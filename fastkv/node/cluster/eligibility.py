@@ -13,8 +13,6 @@ A leader with a full disk rejects the writes that add data, so it transfers lead
 remains the leader, and serves reads and deletions.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterable

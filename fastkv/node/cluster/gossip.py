@@ -5,8 +5,6 @@ which it reached them, and an opaque report from its server. Consensus does not 
 role or term changes, and every `status_ticks`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 

@@ -8,8 +8,6 @@ All nodes involved then raise the alarm after a timeout, because a wrong respons
 The alarm concerns the state, not the log, so the node keeps replicating and voting.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
 

@@ -1,7 +1,5 @@
 """One node's view of the membership: which peers to connect to, which to reject, and whether it was removed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Raft works around such a link, and the peer merely sees this node as down. But t
 a majority, so the next restart of another node can stop the cluster.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from fastkv.node.interfaces import Transport

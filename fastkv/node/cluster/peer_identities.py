@@ -6,8 +6,6 @@ The membership records it on the member's first connection (`raft.RecordDisk`), 
 accepted for that node ID.
 """
 
-from __future__ import annotations
-
 from fastkv._core.codes import Status
 from fastkv.raft import Member, Membership, RecordDisk
 

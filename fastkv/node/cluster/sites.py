@@ -1,7 +1,5 @@
 """One node's view of the sites: how far each lags, and whether its own may be promoted (docs/architecture/sites.md)."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from fastkv.kv.state_machine import StateMachine

@@ -16,8 +16,6 @@ a member reports less. A member that is down counts with the limits that the mem
 keep another member's low limits in force after those were raised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Protocol

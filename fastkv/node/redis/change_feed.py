@@ -4,8 +4,6 @@ The changes come from the history, so no command or API can omit one. A request'
 this node's engine at the moment of a read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Protocol
 

@@ -8,8 +8,6 @@ log, unless their requests have changed nothing. Like reads, those need only a r
 requests can be executed again. `command_path` is the other side.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

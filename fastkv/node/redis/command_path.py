@@ -11,8 +11,6 @@ Within a term, a batch may be repeated freely, because the leader ignores duplic
 unknown only if none of this happens in time, or if a snapshot has replaced entries that may have had the replies.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from functools import partial

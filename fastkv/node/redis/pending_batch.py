@@ -8,8 +8,6 @@ DONE can follow any state, and is final. A batch returns to UNSENT only if its r
 executed. Each time that it is sent, it gets a new `Attempt`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Final

@@ -4,8 +4,6 @@
 docs/adr/0067.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from functools import partial

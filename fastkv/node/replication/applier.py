@@ -4,8 +4,6 @@ An entry that needs a record from the disk waits until the record is read, and s
 continues meanwhile. So it does after a slice of work: small entries can touch large values or many keys.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

@@ -4,8 +4,6 @@ The leader lists a member from the first reply that shows it to be behind, until
 `SILENT_TIMEOUTS`. Its status carries the list to the other nodes, because any of them may lead next.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -5,8 +5,6 @@ left, the disk counts as full. Before that, checkpoints become smaller and more 
 always fit. Their space is allocated in advance, in case another program fills the disk. See docs/adr/0072.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv._core.redis.leader.growth import DiskState

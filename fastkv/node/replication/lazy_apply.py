@@ -1,7 +1,5 @@
 """Lazy apply: a follower only persists entries, and applies them together at the next heartbeat (docs/adr/0102)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_LAZY_BYTES: Final = 32 << 10

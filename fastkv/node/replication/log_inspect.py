@@ -3,8 +3,6 @@
 Client reads and writes never use this module.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 from typing import Any

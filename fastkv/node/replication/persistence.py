@@ -6,8 +6,6 @@ matters only once enough followers have the entries; until then, the leader coun
 tick.
 """
 
-from __future__ import annotations
-
 from fastkv.model.raft_log_types import Segment
 from fastkv.node.replication.raft_io import RaftSender
 from fastkv.raft import LEADER, Message, Raft

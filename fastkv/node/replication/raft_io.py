@@ -1,7 +1,5 @@
 """Filters incoming Raft messages, and sends outgoing ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv.model.sites import epoch_of

@@ -3,8 +3,6 @@
 Each learner still acknowledges directly. To Raft, the relay is part of a network that may lose or delay messages.
 """
 
-from __future__ import annotations
-
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import Transport
 from fastkv.raft import Message, Raft

@@ -1,7 +1,5 @@
 """Counts the snapshots that a node begins to fetch until it has caught up. More than one is a problem."""
 
-from __future__ import annotations
-
 import logging
 
 from fastkv.kv.store import SnapshotInfo

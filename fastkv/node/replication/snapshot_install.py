@@ -11,8 +11,6 @@ disk, and the next start completes the installation (see `Store.install`). Raft 
 being replaced; the other nodes resend them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

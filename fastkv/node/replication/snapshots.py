@@ -6,8 +6,6 @@ that does not respond, or has no suitable snapshot, is skipped. No two members h
 have arrived, their source is given time to recover from a stall, unless it is known to be down.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence

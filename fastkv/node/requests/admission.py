@@ -5,8 +5,6 @@ full, while no majority has room, or while the data has outgrown a voter's disk:
 even the deletions. All writes are rejected only if the log or the memory can take nothing more.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from typing import Final

@@ -12,8 +12,6 @@ A change that revokes nothing from an authenticated client, such as a new passwo
 before it stay valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv._core.codes import Status

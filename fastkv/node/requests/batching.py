@@ -5,8 +5,6 @@ latency, so the leader proposes in every event-loop iteration. Under contention,
 (docs/adr/0039).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastkv._core.frontend.ingress import Ingress

@@ -6,8 +6,6 @@ times out requests is paused, and leases get a grace period. The nodes tell each
 large frames.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

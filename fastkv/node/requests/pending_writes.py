@@ -5,8 +5,6 @@ before it was appended. A batch that may have reached a log, and whose result th
 OUTCOME_UNKNOWN.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

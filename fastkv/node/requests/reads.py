@@ -19,8 +19,6 @@ A read of a large value is postponed while there is no memory for its reply. The
 A standby leaves the reads of keys in the ingress until it has taken its slots over, and serves only `confirm`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastkv._core.codes import Status

@@ -1,7 +1,5 @@
 """Tells the leader which keys this node has served, so that LRU eviction keeps them (`recency.pyx`)."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 from fastkv._core.codes import Opcode

@@ -9,8 +9,6 @@ cannot, the other writes are held back until it has run. They would otherwise ke
     PINNED ◄───────┘
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Final

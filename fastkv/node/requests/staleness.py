@@ -12,8 +12,6 @@ have waited in a socket for the whole pause. So messages received within one hea
 to the last clock reading before it. A gap longer than an election timeout counts as a pause.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

@@ -9,8 +9,6 @@ so the queue keeps up with any rate of writes. Each group has its own copy of an
 much memory, the remaining groups catch up from the history again, one watch at a time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

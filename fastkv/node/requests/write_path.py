@@ -6,8 +6,6 @@ rejection. A write that waits too long, or does not fit the queue, fails with OV
 This module routes batches and their results. `pending_writes` tracks the batches that await a result.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """One shard as a client of this node sees it. The shard checks that client's permissions itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -4,8 +4,6 @@ A node's list of the shards may be outdated, and slots may move during the actio
 and after it. If the epoch is the same, the action has covered that shard's slots. Otherwise it is repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -1,7 +1,5 @@
 """Deletes a range on each shard, atomically if it fits into one request there, and reports each shard's outcome."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from fastkv.errors import OutcomeUnknown, TooManyKeys

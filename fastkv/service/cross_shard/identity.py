@@ -1,7 +1,5 @@
 """How a node proves its client's identity to another shard. It never uses `shards.user` for that."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from fastkv.service import logins

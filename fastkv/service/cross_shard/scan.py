@@ -4,8 +4,6 @@ Each page reads every shard anew, and its cursor is the last key. So a scan surv
 each key that exists throughout exactly once, but it has no view.
 """
 
-from __future__ import annotations
-
 import heapq
 from dataclasses import replace
 from operator import itemgetter

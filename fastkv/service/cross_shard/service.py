@@ -1,7 +1,5 @@
 """`CrossShardService`: the requests of the APIs that reach other shards."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

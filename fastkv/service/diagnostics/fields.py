@@ -1,7 +1,5 @@
 """The fields of diagnostic requests and responses, which are JSON objects."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Counts the reads and writes of each key, but only while an operator waits for the result."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -4,8 +4,6 @@ A folder is a range of keys. A level counts only the first keys of each folder a
 not depend on the size of the database (docs/adr/0014).
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 A request measures a bounded number of keys in this node's current state, and the client adds up the parts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import re

@@ -1,7 +1,5 @@
 """One node's latency spikes by cause, as Redis' latency monitor keeps them."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The settings that can change while a node runs. A restart returns to the configuration."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from operator import attrgetter

@@ -12,8 +12,6 @@
 All but the first cover every node, and name the members that have not answered in `missing`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import logging

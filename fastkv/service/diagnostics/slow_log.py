@@ -1,7 +1,5 @@
 """One node's slow requests. Each API has its own list, so that delayed requests do not displace their cause."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Makes every node of every shard learn a change of this shard now, and waits until it has (docs/adr/0114)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -14,8 +14,6 @@
 Each is safe to repeat.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import replace

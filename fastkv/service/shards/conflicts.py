@@ -4,8 +4,6 @@ A node learns claims from its own record, from its polls, and from the polls of 
 `fastkv shard init` has left out is noticed although no record lists it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """What a shard's leader does without a request. Each step starts from the applied record, so any leader continues."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from dataclasses import replace

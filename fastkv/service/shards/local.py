@@ -1,7 +1,5 @@
 """This node's own cluster, as the other modules of the package use it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a node proves about itself before its cluster gets slots: its backup, its settings and its health."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Another shard: this node polls its description, and relays published messages to it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

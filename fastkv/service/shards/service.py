@@ -1,7 +1,5 @@
 """`ShardService`: a node's part in a sharded deployment. In an ordinary cluster, it runs nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

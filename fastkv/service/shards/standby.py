@@ -4,8 +4,6 @@ A step fetches entries, commits copies of them, and compares the state hashes if
 The replay stops at the release. Taking over and cancelling both replace that record, so only one of them happens.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Deletes the keys of other shards after a split, in key order. A new leader starts from the beginning."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from functools import partial

@@ -3,8 +3,6 @@
 It never changes this shard's own slots.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Keeps the users, roles and tokens of all shards equal. Each leader merges those of the others into its own."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Collection

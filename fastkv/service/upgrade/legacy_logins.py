@@ -4,8 +4,6 @@ A token contains its expiry and the password, encrypted with a key that is deriv
 key alone cannot forge a token, because a node also verifies the password inside.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 from base64 import urlsafe_b64decode, urlsafe_b64encode

@@ -7,8 +7,6 @@ requires every key that it read to be unchanged, and it is retried on a conflict
 transaction in flight from this node wait for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import time

@@ -1,7 +1,5 @@
 """Below protocol version 11, a node fetches a scan's page as a client would, on a connection of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -4,8 +4,6 @@ A request goes to all peers, and each publishes a response. Requests are answere
 has just started may not know the cluster's version yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -12,8 +12,6 @@ store runs out of disk or address space.
 With an `Encoder`, the thread sends the same transaction in another format instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import socket

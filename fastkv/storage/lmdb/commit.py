@@ -16,8 +16,6 @@ if the process had crashed just before LMDB wrote the meta page, so LMDB's guara
 overwrites a page of the previous state. The log still has the entries of the lost commit.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import time

@@ -7,8 +7,6 @@ Until the rename, the copy is only a temporary file, and it is removed at the ne
 durable and have the same state, so a crash may leave either one.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

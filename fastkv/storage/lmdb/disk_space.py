@@ -3,8 +3,6 @@
 Both jobs can block on a hung disk. They run on a thread, and callers get the latest result.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -1,7 +1,5 @@
 """Classifies LMDB errors. The lmdb package exposes only the system's error text, not the errno."""
 
-from __future__ import annotations
-
 import errno
 import os
 import tempfile

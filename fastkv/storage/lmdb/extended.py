@@ -13,8 +13,6 @@ Numbers start at 2^63 and are local to this file. The digest lets `lmdb_verify.p
 exists only while it has entries. `lmdb_search.pyx` has the compiled lookup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import repeat
 

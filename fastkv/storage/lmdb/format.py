@@ -1,7 +1,5 @@
 """The layout of an LMDB store: file and database names, the identity record and the meta record."""
 
-from __future__ import annotations
-
 import re
 import struct
 from pathlib import Path

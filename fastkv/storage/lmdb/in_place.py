@@ -4,8 +4,6 @@
 free pages to the file system. Neither changes the content, so a crash may interrupt them at any point.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time

@@ -5,8 +5,6 @@ The `extended` tree holds all others. It is created when the first such key is w
 can still open the store.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterator
 from itertools import chain

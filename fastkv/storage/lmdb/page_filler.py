@@ -4,8 +4,6 @@ LMDB splits a full page in the middle, unless the new key is the page's last. Ke
 leave every page half empty, as soon as one greater key shares their page.
 """
 
-from __future__ import annotations
-
 import mmap
 from itertools import pairwise
 

@@ -4,8 +4,6 @@ An open read transaction keeps LMDB from reusing the pages of its state. The sna
 sees it, with zeros in place of all other pages. Meanwhile the store can only grow, so it may end the snapshot early.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

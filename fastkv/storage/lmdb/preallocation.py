@@ -1,7 +1,5 @@
 """Space that belongs to the store's file beyond its last page. LMDB grows into it, and no other program can take it."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 

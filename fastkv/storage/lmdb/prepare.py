@@ -9,8 +9,6 @@ Some releases of the lmdb package fail under a node's workload. The package meta
 installer honours that, so startup checks as well.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 from pathlib import Path

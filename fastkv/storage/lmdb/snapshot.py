@@ -20,8 +20,6 @@ A directory is renamed to `store.old` before removal, so that a half-removed dir
 one.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -5,8 +5,6 @@ runs before the directory is locked, so its result is used only if it found no c
 since.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

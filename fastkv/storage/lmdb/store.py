@@ -9,8 +9,6 @@ environment must not be used across a fork; an open read transaction pins old pa
 no transaction is open; `writemap` would kill the process on a full disk, so it is never used.
 """
 
-from __future__ import annotations
-
 import logging
 import mmap
 import os

@@ -12,8 +12,6 @@ transaction (see `_core.state.state_hash`). This detects a flipped bit in any va
 Step 4 reads every value, so the caller limits it by file size.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import struct

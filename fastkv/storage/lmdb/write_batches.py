@@ -1,7 +1,5 @@
 """Writes a checkpoint in small batches, so that it does not block the event loop."""
 
-from __future__ import annotations
-
 import resource
 import time
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Nothing is set for a session or at its start. A pooler such as PgBouncer rejects
 with other programs.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

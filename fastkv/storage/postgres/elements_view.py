@@ -8,8 +8,6 @@ The view is no security barrier, so that LIKE and joins on `key` also skip other
 may therefore see the keys of private records, which are only page numbers.
 """
 
-from __future__ import annotations
-
 import logging
 
 import psycopg

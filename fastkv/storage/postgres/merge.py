@@ -3,8 +3,6 @@
 A batch is sent as one JSON array, because psycopg encodes array parameters in Python, several times more slowly.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import datetime

@@ -5,8 +5,6 @@ from PostgreSQL if it is lost. Reads never wait for the network. If PostgreSQL i
 a full disk and is retried; the changes stay in memory and in the log.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

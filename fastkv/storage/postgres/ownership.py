@@ -4,8 +4,6 @@ The rows may be the only remaining copy of the data. A node replaces them only w
 data: the same Raft log, up to the same index or a later one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 

@@ -4,8 +4,6 @@ Text is stored as it is. Data that PostgreSQL cannot store as text (invalid UTF-
 PostgreSQL's notation for bytes: `\\x` and hexadecimal digits. So is text that itself starts with that prefix.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from typing import NamedTuple

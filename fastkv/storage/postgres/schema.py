@@ -10,8 +10,6 @@ runs only once the cluster cannot be rolled back. An addition, in `prepare`, is 
 ignore. It keeps the number, and so permits a rollback.
 """
 
-from __future__ import annotations
-
 import re
 
 import psycopg

@@ -1,7 +1,5 @@
 """Reads a node's tables, in any format. A standby or a read-only role is sufficient, except for `Tables.extend`."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ A pooler may run each transaction in a different session, so a lock cannot outli
 covers each transaction, and a row in the table `writer` covers the time between them.
 """
 
-from __future__ import annotations
-
 import psycopg
 from xxhash import xxh3_64_intdigest
 

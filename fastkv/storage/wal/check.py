@@ -5,8 +5,6 @@ gaps afterwards by the same rule: a gap is corruption if a later record shows th
 write at the end of the log.
 """
 
-from __future__ import annotations
-
 import errno
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -8,8 +8,6 @@ seeded with the log's salt, a random number that clients never see, so a client 
 also covers the previous record's checksum (the *chain*), so each record validates the sequence before it.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path

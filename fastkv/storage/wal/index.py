@@ -8,8 +8,6 @@ Truncating a suffix shortens the last extent. The truncated records stay on disk
 it stops at the extent's last index.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads entries from the log's segments, verifying each record."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

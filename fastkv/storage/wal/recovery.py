@@ -10,8 +10,6 @@ The bytes after that point decide the outcome:
   acknowledged. `scan` raises `DamagedLog`, and nothing is truncated.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import deque

@@ -8,8 +8,6 @@ The seal is optional. If it is missing or unreadable, the log is trusted as far 
 `u64 magic | u64 position | u64 salt of the log | u64 checksum of the first 24 bytes`.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path
@@ -86,4 +84,3 @@ def write_seal(directory: Path, position: int, salt: int) -> None:
             raise
     if is_new:
         sync_directory(directory)
-

@@ -11,8 +11,6 @@ retries. If the log must continue meanwhile, for example to record a vote, `take
 whose writes wait for free space. Any other error is fatal, and is raised by the next call from the log's thread.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import threading

@@ -12,8 +12,6 @@ A `Wal` belongs to the event loop's thread. It blocks only in two rare cases: ro
 ready, and reading an entry whose write is still in flight.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path

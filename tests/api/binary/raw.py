@@ -1,7 +1,5 @@
 """A client of the binary protocol that sends exactly the frames that a test gives it."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -1,7 +1,5 @@
 """Serving backups: into the client's own connection, at the node's pace, and given up where nobody takes them."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

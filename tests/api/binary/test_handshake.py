@@ -1,7 +1,5 @@
 """Which version two releases speak with each other, and how a refusal reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.api.binary.handshake import negotiate_version

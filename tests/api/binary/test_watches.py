@@ -1,7 +1,5 @@
 """Watches of the binary protocol: none outlives its connection, and none that has ended is kept."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fastkv._core.codes import Opcode, Status

@@ -1,7 +1,5 @@
 """A blocking gRPC client of etcd's API, for fastkv and for a real etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import grpc

@@ -1,7 +1,5 @@
 """Real nodes with an etcd port, and a real etcd as the reference. Tests that share them must use their own keys."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 

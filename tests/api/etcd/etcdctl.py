@@ -1,7 +1,5 @@
 """Runs the real etcdctl."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue

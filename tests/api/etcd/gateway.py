@@ -1,7 +1,5 @@
 """HTTP/1.1 requests to the etcd port."""
 
-from __future__ import annotations
-
 import json
 import socket
 from base64 import b64encode

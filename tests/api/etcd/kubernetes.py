@@ -3,8 +3,6 @@
 The programs are in the directory FASTKV_KUBERNETES_BIN, which scripts/test.sh sets, or else on PATH.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Random requests of etcd's KV, Lease and Watch services, on a few keys so that they interact."""
 
-from __future__ import annotations
-
 from fastkv.api.etcd.schema import pb
 
 NAMES = (b"\0", b"a", b"a\0", b"b", b"b/1", b"b/2", b"b" * 600, b"c", b"\xff", b"\xff\xff")

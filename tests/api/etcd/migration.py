@@ -1,7 +1,5 @@
 """Helpers that move a real etcd's data to fastkv, and back."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

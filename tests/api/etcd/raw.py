@@ -1,7 +1,5 @@
 """An HTTP/2 client that sends exactly what a test says, including what a correct gRPC client never would."""
 
-from __future__ import annotations
-
 import socket
 from collections import defaultdict
 from urllib.parse import unquote, urlsplit

@@ -1,7 +1,5 @@
 """etcd's administration tools: members, the leader, hashes, alarms, checks, probes and metrics."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

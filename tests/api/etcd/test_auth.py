@@ -1,7 +1,5 @@
 """What logins and roles mean for etcd's own methods and errors. tests/common has what all APIs share."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

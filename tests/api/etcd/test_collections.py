@@ -1,7 +1,5 @@
 """Redis collections that have pages, as the native, HTTP and etcd APIs and the CLI see them."""
 
-from __future__ import annotations
-
 import json
 from urllib.request import ProxyHandler, build_opener
 

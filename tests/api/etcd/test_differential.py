@@ -4,8 +4,6 @@ Responses and watch events must be equal, apart from the differences in docs/etc
 FASTKV_ETCD_SEEDS, separated by spaces.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

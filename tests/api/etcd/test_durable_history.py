@@ -1,7 +1,5 @@
 """Old revisions stay readable and watchable on every node and through every API."""
 
-from __future__ import annotations
-
 import contextlib
 from itertools import islice
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """The real etcdctl against three nodes, whose leader is killed during the run."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

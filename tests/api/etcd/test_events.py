@@ -1,7 +1,5 @@
 """The compiled encoder of watch events, and the history that watches need."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

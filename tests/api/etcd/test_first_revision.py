@@ -1,7 +1,5 @@
 """An empty store with an etcd port is at revision 1, and etcd's calls wait for that."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from urllib.request import urlopen

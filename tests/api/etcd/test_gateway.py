@@ -1,7 +1,5 @@
 """The JSON gateway, compared with a real etcd's."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What limits and ends the calls of the JSON gateway's users."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The gRPC transport."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

@@ -1,7 +1,5 @@
 """What shares an HTTP/2 connection: paused streams, compressed messages, the JSON gateway, and proxies."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import json

@@ -1,7 +1,5 @@
 """kubeadm accepts three nodes as its external etcd, and the API server that it configures runs on them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """kube-apiserver and kube-controller-manager on three nodes, over mutual TLS. All tests share one control plane."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import time

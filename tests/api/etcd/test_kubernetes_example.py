@@ -1,7 +1,5 @@
 """examples/kubernetes/run.py, used as its output says."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A Kubernetes API server moves from a real etcd to three fastkv nodes, and back."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.etcd.client import EtcdClient

@@ -1,7 +1,5 @@
 """etcd's KV service on a follower of a real cluster."""
 
-from __future__ import annotations
-
 from random import Random
 
 import grpc

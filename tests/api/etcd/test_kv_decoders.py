@@ -1,7 +1,5 @@
 """The compiled decoders of KV requests, against the `protobuf` package."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A Range beyond `limits.etcd_range_bytes` is streamed, and one DeleteRange removes many keys."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Txns as large and as deep as those for which applications raise etcd's `--max-txn-ops`."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """Services that register with leases are still registered after an outage. Native leases expire as documented."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

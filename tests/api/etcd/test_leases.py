@@ -1,7 +1,5 @@
 """The Lease, Lock and Election services. Tests that take `server` also run against a real etcd."""
 
-from __future__ import annotations
-
 import queue
 import struct
 from types import SimpleNamespace

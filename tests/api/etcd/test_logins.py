@@ -1,7 +1,5 @@
 """Login tokens last while they are used, on every node, and reveal no password."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

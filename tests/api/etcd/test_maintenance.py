@@ -1,7 +1,5 @@
 """The Cluster, Maintenance and Health services."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Snapshots of a real etcd, restored into fastkv."""
 
-from __future__ import annotations
-
 import fcntl
 import random
 from types import SimpleNamespace

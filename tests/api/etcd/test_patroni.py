@@ -1,7 +1,5 @@
 """Patroni manages two PostgreSQL servers through the JSON gateway, while fastkv loses its leader."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

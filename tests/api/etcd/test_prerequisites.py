@@ -1,7 +1,5 @@
 """The etcd port without libnghttp2, protocol version 7 or a leader."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Range calls on the loop of an in-process node: permissions, expiry, cancellation and shared memory."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 

@@ -1,7 +1,5 @@
 """Range over many keys and at past revisions."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

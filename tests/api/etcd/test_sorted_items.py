@@ -1,7 +1,5 @@
 """Sorting a Range in steps, against sorting it at once."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from operator import itemgetter
 from random import Random

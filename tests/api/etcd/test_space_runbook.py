@@ -1,7 +1,5 @@
 """etcd's runbook for the alarm NOSPACE succeeds at each step, without a pause: delete, compact, defrag, disarm."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

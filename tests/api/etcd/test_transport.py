@@ -1,7 +1,5 @@
 """The gRPC transport under clients that misbehave."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

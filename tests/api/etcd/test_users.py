@@ -1,7 +1,5 @@
 """`etcdctl user`, `role` and `auth`, on fastkv's users and roles, compared with a real etcd."""
 
-from __future__ import annotations
-
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 

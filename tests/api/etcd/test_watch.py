@@ -1,7 +1,5 @@
 """etcd's Watch service, on real nodes."""
 
-from __future__ import annotations
-
 import signal
 
 import grpc

@@ -1,7 +1,5 @@
 """How much of a Watch stream's work runs in one iteration of the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """A fastkv backup becomes a snapshot that the real etcd restores and continues."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

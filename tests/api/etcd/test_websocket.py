@@ -1,7 +1,5 @@
 """The JSON gateway over WebSockets."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

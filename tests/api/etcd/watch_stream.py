@@ -1,7 +1,5 @@
 """A blocking client of one Watch stream."""
 
-from __future__ import annotations
-
 import queue
 
 from fastkv.api.etcd.schema import pb

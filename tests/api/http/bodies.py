@@ -1,7 +1,5 @@
 """Parses request bodies as the HTTP API does."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the error codes that the source raises."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An HTTP client of an in-process node, which can also send and read raw bytes."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -1,7 +1,5 @@
 """What a PUT stores, by the type and the encoding of its body."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

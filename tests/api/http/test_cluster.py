@@ -1,7 +1,5 @@
 """Everything that is not a key: the cluster, health, metrics, and routes that do not exist."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """A connection: order, keep-alive, upgrades, backpressure, and limits of size and number."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import select

@@ -1,7 +1,5 @@
 """The console's files as they are served: complete, closed to the world outside, small, and in the wheel."""
 
-from __future__ import annotations
-
 import gzip
 import re
 import subprocess

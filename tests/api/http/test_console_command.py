@@ -1,7 +1,5 @@
 """`POST /console/command`, and the other routes that only the console uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.api.redis.dispatch import COMMANDS

@@ -1,7 +1,5 @@
 """Databases, typed records, and the longest keys and values over HTTP."""
 
-from __future__ import annotations
-
 import json
 import random
 from base64 import b64encode

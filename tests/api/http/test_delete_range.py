@@ -1,7 +1,5 @@
 """`DELETE /kv?prefix=`: all of them or how many, and never a guess."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

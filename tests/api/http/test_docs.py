@@ -1,7 +1,5 @@
 """docs/http.md says what the code does, and docs/failures.md which errors there are."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`POST /elements/{key}` and `GET /groups/{key}`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.redis_collections import raw_redis

@@ -1,7 +1,5 @@
 """`GET /elements/{key}` on a real node that requires authentication."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Keys that end: `ttl=` and `lease=`, and what is said of them afterwards."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.http.harness import HttpApi

@@ -1,7 +1,5 @@
 """`revision=`: keys and listings as they were."""
 
-from __future__ import annotations
-
 from tests.api.http.harness import HttpApi
 
 

@@ -1,7 +1,5 @@
 """The header `Idempotency-Key`: a retry gets the first result, and changes nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.api.http.params import idempotency_key

@@ -1,7 +1,5 @@
 """`POST /kv/{key}`: changes a value in its place."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.http.harness import HttpApi

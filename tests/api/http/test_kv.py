@@ -1,7 +1,5 @@
 """`/kv/{key}`: every answer that a write and a read can get."""
 
-from __future__ import annotations
-
 import base64
 import json
 from unittest import mock

@@ -1,7 +1,5 @@
 """Large transactions are spread over event-loop iterations, and keep their order."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

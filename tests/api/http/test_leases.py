@@ -1,7 +1,5 @@
 """`/lease`: grant, keep alive, end, look."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.api.http import leases

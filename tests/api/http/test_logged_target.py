@@ -1,7 +1,5 @@
 """The slow log shows what a request asked for, and no credentials."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.api.http.logged_target import MAX_TARGET_BYTES, logged_target

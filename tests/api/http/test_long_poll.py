@@ -1,7 +1,5 @@
 """`GET /kv/{key}?after=REVISION`: answers once there is something else than the client knows."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest

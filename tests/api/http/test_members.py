@@ -1,7 +1,5 @@
 """`/cluster/members` and `POST /cluster/leader`: what is asked of the cluster, and what its answers become."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """docs/openapi.yaml has every route, parameter, status and code of the HTTP face, and no other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

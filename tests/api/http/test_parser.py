@@ -1,7 +1,5 @@
 """Bytes in, events out: what is a request, what is refused, and that no way of cutting it matters."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

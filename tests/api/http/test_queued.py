@@ -1,7 +1,5 @@
 """Listings and reports wait for their turn, and other requests do not wait for them."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """A trailing slash is ignored, unless it belongs to a key or stands for a missing one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.http.harness import HttpApi

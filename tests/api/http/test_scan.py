@@ -1,7 +1,5 @@
 """`GET /kv`: pages, cursors and streams."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """How connections end: by a time limit, and with the server."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 

@@ -1,7 +1,5 @@
 """`GET /tree` on a node that requires authentication."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 import pytest

@@ -1,7 +1,5 @@
 """`POST /txn`: all of it or nothing, what came of each step, and where a mistake is."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

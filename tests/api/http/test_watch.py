@@ -1,7 +1,5 @@
 """`GET /watch`: every change once and in order, where a client can go on, and what a watch leaves behind."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Iterator

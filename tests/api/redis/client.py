@@ -1,7 +1,5 @@
 """A Redis client that sends exactly what a test gives it, and never retries."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from typing import Any

@@ -1,7 +1,5 @@
 """Real nodes and their Redis clients. The tests of a module share a node, unless they change its settings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 

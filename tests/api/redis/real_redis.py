@@ -1,7 +1,5 @@
 """A real Redis process for comparison. It listens on a Unix socket and persists nothing."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The Redis port of a real node in this process, and the clients that a test has connected to it."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future

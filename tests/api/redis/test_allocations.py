@@ -1,7 +1,5 @@
 """The frequent commands allocate no Python objects, from the socket to the log and back."""
 
-from __future__ import annotations
-
 import ctypes
 import subprocess
 import sysconfig

@@ -1,7 +1,5 @@
 """Clients that have to say who they are, with passwords, tokens and Redis' own words."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from contextlib import closing

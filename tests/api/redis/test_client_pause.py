@@ -1,7 +1,5 @@
 """CLIENT PAUSE holds commands, also those that the compiled connection would execute itself."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.redis.connection.client_state import FastPath

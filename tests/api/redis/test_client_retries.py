@@ -1,7 +1,5 @@
 """Clients repeat by themselves, after LOADING and after a time without an answer. Neither may do a write twice."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 

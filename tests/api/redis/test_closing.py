@@ -1,7 +1,5 @@
 """Closing connections, with and without TLS: shutdown during a pipeline, and clients that read slowly or never."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor

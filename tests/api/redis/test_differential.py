@@ -1,7 +1,5 @@
 """Random transactions get the same replies as from Redis 7.4. `tests/core/redis` compares the single commands."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The compiled connection sends commands to the engine itself, and keeps their replies in order."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Status

@@ -1,7 +1,5 @@
 """Ten times what the limits of release 0.5.0 allowed works with the default settings, where Redis has no limit."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

@@ -1,7 +1,5 @@
 """What libraries do with scripts and transactions, by redis-py over a socket."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """Every reply and every structure of a connection is bounded, before its memory is allocated."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

@@ -1,7 +1,5 @@
 """Below protocol version 8, writes are compare-and-swap transactions. `test_multi` also runs on such a cluster."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
 """A pipeline takes one or two commits, and its commands still appear to execute one at a time."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """Long pipelines, refusals within transactions, and clients that do not read."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

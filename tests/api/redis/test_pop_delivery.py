@@ -1,7 +1,5 @@
 """`server.redis_pop_recovery` on one node: kept elements are released after delivery, and otherwise returned once."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

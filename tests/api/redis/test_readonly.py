@@ -1,7 +1,5 @@
 """READONLY: reads that the node answers by itself, and that still show what their connection has written."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.redis.client import pack

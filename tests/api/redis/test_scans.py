@@ -1,7 +1,5 @@
 """Going through many keys: nothing is left out, and patterns mean what they mean to a real Redis."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Redis clients on real sockets: their commands are done in order, and answered in order, however they arrive."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Strings and expiry where the limits differ from Redis. `tests/core/redis` covers the shared behaviour."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 
 import pytest

@@ -1,7 +1,5 @@
 """The manual names every command of Redis that a node does not have."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from tests.api.redis.real_redis import RealRedis, installed

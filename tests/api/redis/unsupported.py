@@ -3,8 +3,6 @@
     python -m tests.api.redis.unsupported        # rewrites docs/redis.md
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import tempfile

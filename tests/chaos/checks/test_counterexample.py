@@ -1,7 +1,5 @@
 """The smallest part of a history that cannot be, and what kind of violation it is."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Transactions and keys that end: recorded, read as operations of single keys, and judged."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

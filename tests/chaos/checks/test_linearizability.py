@@ -1,7 +1,5 @@
 """The checker itself: known good histories beside known bad ones, and comparisons with brute force."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The queue checker accepts what a correct queue can do, and names each kind of violation."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

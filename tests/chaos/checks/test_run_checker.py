@@ -1,7 +1,5 @@
 """Verdicts: a good run passes, and each thing that must not be, and each lack, makes one that does not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The check of what watchers were told finds each way in which a watch can break its promise."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.chaos.checks.watch_checker import WatchLog

@@ -1,7 +1,5 @@
 """How a run tells how it goes: one line that is written over on a terminal, plain lines elsewhere."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """The timeline of a run, and its picture."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each fault does to a real cluster what its name says, and undoes it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

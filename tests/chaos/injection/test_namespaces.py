@@ -1,7 +1,5 @@
 """Nodes in network namespaces: each direction is cut by itself, and nothing is left behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

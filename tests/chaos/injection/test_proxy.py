@@ -1,7 +1,5 @@
 """The proxies between nodes: each direction of each link by its own rule, and nothing lost or reordered."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

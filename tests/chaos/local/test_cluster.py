@@ -1,7 +1,5 @@
 """The launcher's polling, and the final comparison of a run's nodes. See also tests/testing."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.chaos.checks import convergence

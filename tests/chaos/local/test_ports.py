@@ -1,7 +1,5 @@
 """Ports that stay free until a server takes them."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import subprocess

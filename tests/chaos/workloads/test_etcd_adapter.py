@@ -1,7 +1,5 @@
 """The etcd adapter retries a write only if it is certainly not done."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """HTTP as the clients of a run speak it: what failed says whether it was sent."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

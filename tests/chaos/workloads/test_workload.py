@@ -1,7 +1,5 @@
 """What clients write and record: values that can be told apart, and outcomes that are what the errors say."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Mapping

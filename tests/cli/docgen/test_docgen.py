@@ -1,7 +1,5 @@
 """The man page, docs/cli.md and the tables of settings: made from the code, whole, and well formed."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs `fastkv` for imports and exports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from click.testing import CliRunner, Result

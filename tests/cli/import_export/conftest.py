@@ -1,7 +1,5 @@
 """An empty node, which only this directory uses, and a Redis for each test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

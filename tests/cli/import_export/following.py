@@ -1,7 +1,5 @@
 """Runs `fastkv import --follow` against a real Redis, and compares the two stores."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

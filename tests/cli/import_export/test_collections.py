@@ -1,7 +1,5 @@
 """Lists, hashes, sets, sorted sets and streams in `fastkv export` and `fastkv import`."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

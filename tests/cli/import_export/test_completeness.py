@@ -1,7 +1,5 @@
 """An import leaves the cluster with what its source has, or says what differs."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

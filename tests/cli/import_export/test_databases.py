@@ -1,7 +1,5 @@
 """`--db`, and databases in `fastkv export` and `fastkv import`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """JSON documents move through every format that holds them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """TTLs and leases on their way through `fastkv export` and `fastkv import`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

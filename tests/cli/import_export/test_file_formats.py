@@ -1,7 +1,5 @@
 """Files of keys and values, as programs write them and as people save them."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

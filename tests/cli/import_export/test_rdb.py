@@ -1,7 +1,5 @@
 """The files that a real Redis saves: every encoding is read, and corruption is detected."""
 
-from __future__ import annotations
-
 import io
 import random
 import struct

@@ -1,7 +1,5 @@
 """`fastkv export --format rdb` and `redis-cli --rdb`: a real Redis loads the file, and has the same contents."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """`fastkv import` takes over what a Redis has: from its address, or from its file."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import ExitStack, closing
 

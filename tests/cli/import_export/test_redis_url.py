@@ -1,7 +1,5 @@
 """Each spelling of a Redis address is understood, or refused with its cause and without its password."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`fastkv export` and `fastkv import` with a node: what goes in comes out, and what was done is told."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Small collections are created and compared in batches."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

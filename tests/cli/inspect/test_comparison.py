@@ -1,7 +1,5 @@
 """Whether nodes have the same data, while they may be at different revisions."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.cli.inspect.comparison import Agreement, agreement_of

@@ -1,7 +1,5 @@
 """`fastkv inspect disk`: a real disk is measured, and the timeouts follow from what it took."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`fastkv inspect` against a real cluster of three processes, whole and not."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

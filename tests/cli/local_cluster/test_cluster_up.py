@@ -1,7 +1,5 @@
 """`fastkv cluster up` in the foreground and detached."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Stopping processes that another command has started."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`fastkv txn`: both forms of a transaction, what comes of it, and where a mistake is."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

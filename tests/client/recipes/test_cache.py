@@ -1,7 +1,5 @@
 """Caches: true up to the revision that they name, also if the cluster has forgotten what came behind it."""
 
-from __future__ import annotations
-
 import pytest
 
 import fastkv

@@ -1,7 +1,5 @@
 """Locks at the edges: in forked children, released early, and over the names of others."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

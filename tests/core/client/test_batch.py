@@ -1,7 +1,5 @@
 """A batch has the same bytes as its individual requests, and accepts their responses in any order."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Encoding many key-value pairs gives the same bytes and errors as encoding them one by one."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Decoding and formatting scan items matches the Python implementations, and rejects invalid pages."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import pickle

@@ -1,7 +1,5 @@
 """Granted key ranges, compared with a key-by-key check."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Closing the compiled connection: slow readers, protocol errors, clean closes and detached sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

@@ -1,7 +1,5 @@
 """The compiled connection on real sockets: however the bytes arrive, each request gets one response with its id."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 

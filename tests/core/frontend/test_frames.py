@@ -1,7 +1,5 @@
 """The frame reader: however the stream is split, the frames are the same and memory stays bounded."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """The ingress: which requests join the open batches, and which are rejected immediately."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The rate limiter for a user or an address. `test_binary_connection.py` tests its use by a connection."""
 
-from __future__ import annotations
-
 import time
 
 from fastkv._core.frontend.rate_limit import RateLimiter

@@ -1,7 +1,5 @@
 """Responses: in request order, exactly once, and isolated from each other's failures."""
 
-from __future__ import annotations
-
 import struct
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """Request metrics of the binary protocol port, compared with manual counts and through a real connection."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections import Counter

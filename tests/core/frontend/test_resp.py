@@ -1,7 +1,5 @@
 """The RESP reader: however the stream is split, the requests are the same and memory stays bounded."""
 
-from __future__ import annotations
-
 import hiredis
 import pytest
 from hypothesis import example, given, settings

@@ -1,7 +1,5 @@
 """The generator against a server that chooses the order of its responses."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """The histogram's percentiles, compared with a sorted list of the same values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

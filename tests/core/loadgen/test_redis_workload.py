@@ -1,7 +1,5 @@
 """The load generator as a Redis client, against a server that checks its requests and replies byte by byte."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

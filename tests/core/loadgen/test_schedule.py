@@ -1,7 +1,5 @@
 """The send times of an open-loop load are random, at the requested rate."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from statistics import fmean, pstdev
 

@@ -1,7 +1,5 @@
 """A workload generates valid frames with the requested mix and key distribution."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """AppendEntries encoding: it matches the reference, detects corruption, and respects its budgets."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

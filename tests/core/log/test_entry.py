@@ -1,7 +1,5 @@
 """Entries, batches and commands match the reference, for valid and invalid bytes."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 

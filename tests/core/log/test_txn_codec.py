@@ -1,7 +1,5 @@
 """`fastkv._core.log.txn_codec` rejects transactions that can never succeed before they reach the log."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

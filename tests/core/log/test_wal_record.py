@@ -1,7 +1,5 @@
 """The compiled log record parser matches the reference, for valid and corrupt bytes."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

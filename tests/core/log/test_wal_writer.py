@@ -1,7 +1,5 @@
 """The log writer thread: ordering, durability, group commit and disk failures."""
 
-from __future__ import annotations
-
 import errno
 import os
 import select

@@ -1,7 +1,5 @@
 """The search for writes of the same key, against comparing all pairs; and the limits of each protocol version."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import combinations
 from random import Random

@@ -1,7 +1,5 @@
 """Random arguments for the comparisons of lists, hashes and sets."""
 
-from __future__ import annotations
-
 import random
 
 INT64_MAX = 2**63 - 1

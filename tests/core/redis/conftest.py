@@ -1,7 +1,5 @@
 """Fixtures for the tests of the Redis engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.redis.real_redis import RealRedis

@@ -13,8 +13,6 @@ a transaction, where it does not wait. The final contents are compared too, and 
 With `events=True`, so are the keyspace events. Each write must invalidate the cached keys that it does in Redis.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import struct

@@ -1,7 +1,5 @@
 """Random commands that change a key's expiry or type."""
 
-from __future__ import annotations
-
 import time
 
 from tests.core.redis.differential import within

@@ -1,7 +1,5 @@
 """The Redis engine on a bare table: no log, no network, and a clock that the test sets."""
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 

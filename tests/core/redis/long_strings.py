@@ -1,7 +1,5 @@
 """Random commands on strings that are long enough to be edited in place."""
 
-from __future__ import annotations
-
 LONG = 16 << 10
 KEYS = ["a", "b", "c"]
 

@@ -1,7 +1,5 @@
 """Builds payloads of RESTORE."""
 
-from __future__ import annotations
-
 import struct
 
 from fastkv._core.redis.helpers.rdb_writer import crc64

@@ -1,7 +1,5 @@
 """A declaration that leaves out or misspells a flag fails when its module is imported."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.redis.command_spec import Spec, Subcommands

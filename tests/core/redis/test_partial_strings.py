@@ -1,7 +1,5 @@
 """Edits of long strings give the results of whole writes, at a cost that does not depend on the length."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """Live bytes, and what a database accepts while it is at a quota or on a full disk."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """The text of a double in a reply."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A command that is woken gets the same reply as from Redis, which executes it again."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.core.redis.differential import Comparison, installed

@@ -1,7 +1,5 @@
 """The apply loop and its views match the reference, across rotations, flushes and open views."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

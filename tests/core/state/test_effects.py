@@ -1,7 +1,5 @@
 """Invariants on both sides of the log: what cannot be applied is not logged, and is refused before any change."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Transactions with thousands of steps, as Redis pipelines produce."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Opcode, Status
 from tests.core.tables import checked
 from tests.core.transactions import do, transaction

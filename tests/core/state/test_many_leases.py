@@ -1,7 +1,5 @@
 """The limit on the number of leases in a cluster, and the work that many leases or long keys cause."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

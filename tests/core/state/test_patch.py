@@ -1,7 +1,5 @@
 """Patches reproduce any value, and are small for the edits that pages get."""
 
-from __future__ import annotations
-
 import random
 import struct
 

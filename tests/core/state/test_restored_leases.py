@@ -1,7 +1,5 @@
 """Leases from an etcd snapshot have no deadline until the first time entry."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Exactly-once writes: sessions, idempotency keys, their eviction, and their checkpoints."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """The state hash: its digest, and the indexes at which it is remembered."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

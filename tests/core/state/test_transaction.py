@@ -1,7 +1,5 @@
 """Transactions, ranges, leases and history match the reference, and failed steps roll back."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """The cluster's time: whatever the clocks do, no deadline is restarted, dropped or reached early."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 from typing import Any, cast

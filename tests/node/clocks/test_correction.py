@@ -1,7 +1,5 @@
 """When the leader follows the voters' clocks, and that the offset is part of the replicated state."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

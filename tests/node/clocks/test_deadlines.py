@@ -1,7 +1,5 @@
 """Every kind of deadline is safe from steps of the wall clock, and from keep-alives during a long request."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import LeaseOp, Status

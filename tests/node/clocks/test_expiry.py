@@ -1,7 +1,5 @@
 """Commands with a TTL, through a whole node: when they wait, what the log contains, and what expires."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status

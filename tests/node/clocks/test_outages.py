@@ -1,7 +1,5 @@
 """Pausable leases get back the time in which no keep-alive could be accepted, and no more."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """A member's address is updated automatically if the member reports it and all peers reach the member there."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.raft import Member

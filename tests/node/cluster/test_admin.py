@@ -1,7 +1,5 @@
 """Membership changes and leadership transfers, requested on any node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """The leader proposes a change of users or roles only once it can, and only if every member can apply it."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, Status

@@ -1,7 +1,5 @@
 """A leader transfers leadership if it is unfit to lead: a stalled or full disk, or a clean stop."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 

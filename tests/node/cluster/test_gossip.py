@@ -1,7 +1,5 @@
 """The diagnostic reports that nodes exchange arrive unchanged, and are optional."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Nodes with diverged states: the majority wins, and without a majority no node serves."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Consistency, Status
 from fastkv.node.cluster.hash_check import MAX_INDEXES, HashChecker
 from tests.node.conftest import Bench

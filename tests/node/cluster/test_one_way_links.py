@@ -1,7 +1,5 @@
 """A link is one-way only if the peer's statuses keep arriving while this node cannot send."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Status
 from tests.node.conftest import Bench
 from tests.node.peers import receive_status

@@ -1,7 +1,5 @@
 """Which peers may link to a node: a member is identified by its disk."""
 
-from __future__ import annotations
-
 import orjson
 
 from fastkv._core.codes import Opcode, Status

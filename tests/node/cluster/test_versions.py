@@ -1,7 +1,5 @@
 """A cluster upgrades to a newer protocol version once every member reports that it supports it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """Redis commands on a simulated cluster whose followers stall, or whose leader changes. All times are virtual."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

@@ -1,7 +1,5 @@
 """For whom a node keeps more of its log, and how much of its disk that may take."""
 
-from __future__ import annotations
-
 import sys
 from types import SimpleNamespace
 

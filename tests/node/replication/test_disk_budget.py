@@ -1,7 +1,5 @@
 """The state of a node's disk, from its measurements."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

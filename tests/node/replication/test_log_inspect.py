@@ -1,7 +1,5 @@
 """Human-readable pages of the log."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder

@@ -1,7 +1,5 @@
 """A node requests a durability notification from its log only if something depends on it."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import FrameFlag, Status
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY

@@ -1,7 +1,5 @@
 """When old entries are dropped, when a fetched snapshot replaces the log, and when it is unnecessary."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

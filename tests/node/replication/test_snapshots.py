@@ -1,7 +1,5 @@
 """Snapshot transfer: chunks, resumption, fallback to another source, and rejection of altered data."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace

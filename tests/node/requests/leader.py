@@ -1,7 +1,5 @@
 """A leader for tests of slow requests and slow checkpoints."""
 
-from __future__ import annotations
-
 import orjson
 
 from fastkv._core.codes import LIMITS_MIN_VERSION, Kind, LeaseOp, Opcode, Status

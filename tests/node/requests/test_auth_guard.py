@@ -1,7 +1,5 @@
 """A request admitted under old permissions is not executed after they change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A leader under CPU pressure delays writes to batch them, and loses none."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Opcode, Status

@@ -1,7 +1,5 @@
 """Writes that arrive faster than a checkpoint is written are slowed down, and not rejected."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 import pytest

@@ -1,7 +1,5 @@
 """No read blocks the event loop on the disk: it is answered once its records have been fetched."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

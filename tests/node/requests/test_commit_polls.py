@@ -1,7 +1,5 @@
 """A follower with watches asks for the commit index instead of waiting for the next heartbeat."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.node.requests.reads import MAX_COMMIT_POLLS

@@ -1,7 +1,5 @@
 """A read of a large value waits for memory, without delaying the other reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Consistency, Status

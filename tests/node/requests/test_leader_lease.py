@@ -1,7 +1,5 @@
 """Lease reads skip the read round only while the lease is valid."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Consistency, Opcode, Status

@@ -1,7 +1,5 @@
 """A long request pauses, and costs the other requests only latency."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 

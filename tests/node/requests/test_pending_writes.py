@@ -1,7 +1,5 @@
 """Writes through a node: when they are acknowledged, and which errors they get otherwise."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The age of a stale read counts from the last moment at which the applied state is known to have been current."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Consistency
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS
 from fastkv.raft import Message

@@ -1,7 +1,5 @@
 """Notifications to thousands of watchers are spread over iterations, and none is lost."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Watches deliver every change once, in order and in whole revisions, or end with the revision to resume after."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

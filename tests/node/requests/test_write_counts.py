@@ -1,7 +1,5 @@
 """The metrics for pending and failed writes, which count individual writes."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Opcode, Status
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv.node.dispatch import handle_frame

@@ -5,8 +5,6 @@ for refreshing the topology. It has one connection to each node and one thread, 
 With `tuned`, it has the settings of docs/redis-failover.md, and otherwise the defaults.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import socket

@@ -1,7 +1,5 @@
 """Reads the tables of client settings in docs/redis-failover.md."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs many clients, with the settings of docs/redis-failover.md, against one cluster whose leader fails."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The commands and rules of Java, Go and C# cluster clients lead them to the next primary of real nodes."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The tables in docs/redis-failover.md list exactly the clients that the tests run, or whose commands they send."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.redis import sentinel_models

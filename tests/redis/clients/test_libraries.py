@@ -1,7 +1,5 @@
 """Real clients, with the settings of docs/redis-failover.md, resume after the leader fails and lose no write."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Each program in programs/ evaluates the code that creates a client. It then sets
 apart, and prints each number with its reply. After an error, which it logs, it continues with the next number.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Runs a library's producer and workers, and reads the journals in which they record each job."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A TCP load balancer that also observes the replies, and can lose one of them."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Sequence

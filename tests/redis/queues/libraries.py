@@ -1,7 +1,5 @@
 """The commands that run each library's producer and workers, in the directory apps/."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Installs the pinned queue libraries into build/queues/, because their requirements conflict with each other."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import shutil

@@ -1,7 +1,5 @@
 """examples/celery/run.py, run as its README says."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Socket.IO and BullMQ find their servers and workers on other nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """While the clients' node survives, killing the leader causes no error, and every job runs exactly once."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A queue moves from Redis to fastkv while jobs run, as docs/transfer.md describes, and every job runs once."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 import threading

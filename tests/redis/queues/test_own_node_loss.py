@@ -1,7 +1,5 @@
 """What happens to a job if the worker's own node dies after the job was taken, but before the reply arrives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Deletions and scans on shards in memory, whose slots move, and whose requests fail, at each possible step."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The levels of the key tree, on keys in a list."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from bisect import bisect_left

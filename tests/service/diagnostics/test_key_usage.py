@@ -1,7 +1,5 @@
 """How keys are grouped, and who may measure them."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Status

@@ -3,8 +3,6 @@
 IDs and ports become the names of their nodes. Times and counters become N. Lists without a defined order are sorted.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The exact form of each difference in the table of docs/redis-cluster.md."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Shard `a` has the nodes `a1`, `a2` and `a3`, of which the first is its primary at the start.
 """
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import closing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """In each state, shards reply as a real Redis Cluster does, except for the differences in docs/redis-cluster.md."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 

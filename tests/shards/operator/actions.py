@@ -1,7 +1,5 @@
 """What the operator can do. Every command is followed by the checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import count
 from random import Random

@@ -4,8 +4,6 @@ The operator runs the commands in backticks, and understands the few phrases in 
 what no command can know: the addresses that the advice omits, and which clusters are really destroyed.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

@@ -1,7 +1,5 @@
 """The rules that hold after every command, whatever the operator did wrong. None predicts whether a command fails."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Collection, Iterator

@@ -3,8 +3,6 @@
 The operator corrects a mistake only if a command fails. If the command accepts it, the checks meet its consequences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

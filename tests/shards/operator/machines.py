@@ -1,7 +1,5 @@
 """The clusters of one run, and the processes of the operator's commands. All run the code in one directory."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """What must be true, derived from acknowledgements and the operator's decisions. It uses none of the product's code."""
 
-from __future__ import annotations
-
 from binascii import crc_hqx
 from dataclasses import dataclass, field
 from itertools import count

@@ -1,7 +1,5 @@
 """What a seed selects: the clusters, the operator's tasks, and the kinds of mistakes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 from random import Random

@@ -1,7 +1,5 @@
 """Asks one node over HTTP what it serves, and to whom. Nothing is forwarded, and no redirect is followed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """The product with one fix reverted, and a plan that must notice. Release 0.5.0 had all these faults."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

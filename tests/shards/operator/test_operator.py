@@ -1,7 +1,5 @@
 """An operator who makes mistakes loses nothing. OPERATOR_SEEDS=7,8 runs other seeds in `test_random_tasks`."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Backup streams send the store as of one checkpoint to a socket, and abort with an error if they block the store."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

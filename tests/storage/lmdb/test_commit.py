@@ -1,7 +1,5 @@
 """A commit counts only once it is fully durable: after a crash or power loss, a start finds one consistent state."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

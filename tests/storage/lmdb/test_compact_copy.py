@@ -1,7 +1,5 @@
 """Replacing the store's file with a compact copy while checkpoints continue."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Measuring and reserving the space on the store's disk, which is never waited for."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

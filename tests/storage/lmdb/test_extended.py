@@ -1,7 +1,5 @@
 """Long keys and databases in the store, compared with a dictionary."""
 
-from __future__ import annotations
-
 import random
 
 import lmdb

@@ -1,7 +1,5 @@
 """A kill or a full disk during the checkpoint that creates the `extended` tree."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The durable store under faults: kills, full disks and dead readers."""
 
-from __future__ import annotations
-
 import logging
 import os
 import pickle

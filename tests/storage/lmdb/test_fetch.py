@@ -1,7 +1,5 @@
 """A record that is not in the page cache is fetched in the background."""
 
-from __future__ import annotations
-
 import os
 import resource
 from itertools import islice

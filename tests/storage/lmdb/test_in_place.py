@@ -1,7 +1,5 @@
 """Shrinking the store's file in place changes nothing that a reader or a restart can see."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Keys that arrive in order fill the store's pages, and a large checkpoint's free pages are reused by the next."""
 
-from __future__ import annotations
-
 import errno
 import random
 from pathlib import Path

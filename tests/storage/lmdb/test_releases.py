@@ -1,7 +1,5 @@
 """The supported releases of the lmdb package, and the format of a new store."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

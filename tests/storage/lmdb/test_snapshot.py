@@ -1,7 +1,5 @@
 """Store snapshots. One that differs from its announcement is rejected and changes nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import errno

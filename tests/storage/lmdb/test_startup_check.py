@@ -1,7 +1,5 @@
 """A start reuses the early check only if its own check would give the same result."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The durable store: metadata, views, and atomic updates of data and applied index."""
 
-from __future__ import annotations
-
 import os
 import struct
 import threading

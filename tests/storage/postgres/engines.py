@@ -1,7 +1,5 @@
 """The storage engines, for suites that run on both: LMDB alone, or LMDB with a PostgreSQL mirror."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from fastkv.config import PostgresSettings

@@ -1,7 +1,5 @@
 """Opens a mirrored store, and reads its rows."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Configures, observes and restores nodes that use PostgreSQL."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path

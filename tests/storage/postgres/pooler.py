@@ -1,7 +1,5 @@
 """A private PgBouncer on 127.0.0.1 with default settings, in front of a test server."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A private PostgreSQL server on 127.0.0.1, which tests can stop, start and freeze."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

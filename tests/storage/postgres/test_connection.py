@@ -1,7 +1,5 @@
 """libpq's environment is respected, session settings do not matter, and no error shows a password."""
 
-from __future__ import annotations
-
 import struct
 import traceback
 from dataclasses import replace

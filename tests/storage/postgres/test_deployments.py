@@ -1,7 +1,5 @@
 """PostgreSQL as it is deployed: behind PgBouncer, with publications and timeouts, and with few privileges."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

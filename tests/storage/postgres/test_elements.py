@@ -1,7 +1,5 @@
 """The view `elements`, compared with what Redis commands return."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

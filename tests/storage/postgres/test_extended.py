@@ -1,7 +1,5 @@
 """Schema format 2: databases, long keys, types and private records, and the migration to it."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

@@ -1,7 +1,5 @@
 """The PostgreSQL mirror writes data and progress atomically, and rewrites everything if data is missing."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

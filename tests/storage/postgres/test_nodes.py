@@ -1,7 +1,5 @@
 """Nodes with a PostgreSQL store: users can query the data there, and no server failure loses any."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

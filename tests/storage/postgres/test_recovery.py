@@ -1,7 +1,5 @@
 """When the tables are the only copy: no node erases them, and a cluster can be restored from them."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Rows are readable and equivalent to records."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

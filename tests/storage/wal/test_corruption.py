@@ -1,7 +1,5 @@
 """Corruption of durable log data is rejected, and bytes that only resemble a record are ignored."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

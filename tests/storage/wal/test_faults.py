@@ -1,7 +1,5 @@
 """The log on a failing disk, on a full one, and in a process that is killed: real system calls, real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Both log stores match a simple model under any sequence of operations."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

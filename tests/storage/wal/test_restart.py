@@ -1,7 +1,5 @@
 """A snapshot replaces the log atomically, with one record."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

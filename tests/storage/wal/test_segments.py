@@ -1,7 +1,5 @@
 """Log segments: rolling, preallocation, removal and recycling."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The logs are copied while they are open, as a crash leaves them: without the seal that `close` writes.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable
@@ -242,5 +240,3 @@ def test_a_record_that_only_the_page_cache_had_is_written_again(
     monkeypatch.setattr(os, "fsync", note_sync)
     with opened(path):
         assert calls[:3] == [path.name, (start, end - start), segment(path, 1).name], "names first, then records"
-
-

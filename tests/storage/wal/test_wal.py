@@ -1,7 +1,5 @@
 """The write-ahead log on a healthy disk."""
 
-from __future__ import annotations
-
 import os
 import select
 from pathlib import Path

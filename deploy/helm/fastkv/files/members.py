@@ -10,8 +10,6 @@ members.py rollback COUNT     the same, but the node that restarts first may be 
 members.py wait COUNT         wait until the cluster has COUNT ready voters
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

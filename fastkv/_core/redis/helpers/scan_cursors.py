@@ -1,7 +1,5 @@
 """SCAN's cursors. A cursor is the hash of the last key, so it means the same on every node."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What the JSON commands get from the engine, and what their reads and writes share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Parses JSONPath as RedisJSON reads it, and the legacy paths that do not start with `$`."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple, NoReturn

@@ -1,7 +1,5 @@
 """Selects the values that a path matches, in the order of RedisJSON."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Iterable, Iterator
 from functools import lru_cache

@@ -4,8 +4,6 @@ With JSONPath, a reply has an element for each match, which is null for a value 
 it is that of the first match.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 

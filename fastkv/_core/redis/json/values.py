@@ -1,7 +1,5 @@
 """Reads, compares, merges and formats the values in normalized text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 

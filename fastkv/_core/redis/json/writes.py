@@ -4,8 +4,6 @@ With JSONPath, most reply with an element for each match, which is null for a va
 path, they change all matches too, but reply for the last.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Container

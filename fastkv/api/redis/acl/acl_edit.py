@@ -3,8 +3,6 @@
 The rules apply in order, as in Redis. If roles cannot express the result, the error names the rule that caused it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain

@@ -1,7 +1,5 @@
 """Describes a user's roles in the notation of Redis' ACL rules, with Valkey's `db=` and `alldbs` for the database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The latest failed authentications and denied commands of this node's Redis clients, for ACL LOG."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections import Counter, OrderedDict

@@ -1,7 +1,5 @@
 """The ACL command: fastkv's users and roles in the terms of Redis. No reply contains a password hash."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence

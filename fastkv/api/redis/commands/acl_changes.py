@@ -1,7 +1,5 @@
 """ACL SETUSER and ACL DELUSER. Each is one atomic `rules` request, which is planned again if the users have changed."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence

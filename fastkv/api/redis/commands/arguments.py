@@ -1,7 +1,5 @@
 """Parsers for the arguments of session commands, and loops over any number of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Any

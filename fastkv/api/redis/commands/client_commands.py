@@ -5,8 +5,6 @@ reachable peer.
 Seeing other users' connections requires the `status` permission, and killing or unblocking them requires `members`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

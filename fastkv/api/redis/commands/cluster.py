@@ -4,8 +4,6 @@ One node of each shard is reported as its primary, and the others as replicas. T
 every node executes commands on its shard's keys. An ordinary cluster appears as one shard with all slots.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """A command's flags and ACL categories: those that its `Spec` states, and those that follow from its declaration."""
 
-from __future__ import annotations
-
 from fastkv._core.redis.command_spec import CATEGORIES, FLAGS
 from fastkv.api.redis.command_table import Command
 

@@ -1,7 +1,5 @@
 """The COMMAND command: introspection of the command table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 

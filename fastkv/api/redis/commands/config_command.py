@@ -1,7 +1,5 @@
 """The CONFIG command: node settings under their Redis names. See docs/configuration.md for fastkv's own settings."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Connection commands: AUTH, HELLO, PING, RESET, READONLY and others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv._core.redis.command_spec import Spec

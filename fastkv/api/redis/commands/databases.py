@@ -7,8 +7,6 @@ The engine executes a flush, as it does in a transaction or script. If it cannot
 Every node reads the strings that it deletes, so a store that may not be in memory is always flushed in batches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 

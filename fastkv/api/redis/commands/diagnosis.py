@@ -1,7 +1,5 @@
 """SLOWLOG, LATENCY and MONITOR. Like INFO, LATENCY describes one node; the others cover all."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import accumulate
 

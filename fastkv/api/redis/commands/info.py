@@ -1,7 +1,5 @@
 """The INFO command: node statistics under their Redis names. Fields that do not apply are omitted."""
 
-from __future__ import annotations
-
 import os
 import resource
 import time

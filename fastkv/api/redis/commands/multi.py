@@ -14,8 +14,6 @@ Clients send a whole transaction before they read a reply. So any command reject
 fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from typing import NamedTuple

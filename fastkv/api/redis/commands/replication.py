@@ -3,8 +3,6 @@
 A replica accepts writes too, so clients that connect to it directly must not reject it; see docs/adr/0052.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

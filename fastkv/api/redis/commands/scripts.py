@@ -5,8 +5,6 @@ It fetches other scripts from its peers (`script_sharing`). If no node has a scr
 does after a restart, and the client then sends the source.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv._core.codes import Status

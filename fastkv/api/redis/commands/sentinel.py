@@ -4,8 +4,6 @@ Redis clients query a list of sentinels for the address of a named master. Each 
 master or a replica. The master's name is the cluster name. `master` chooses it, and `failover` announces a change.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 

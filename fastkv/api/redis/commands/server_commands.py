@@ -1,7 +1,5 @@
 """Server commands: WAIT and others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv._core.redis.command_spec import CONTAINER, Spec

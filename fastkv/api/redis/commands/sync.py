@@ -9,8 +9,6 @@ client to declare that it wants only the file. `redis-cli --cluster backup` decl
 declares its capabilities, so the cluster port also accepts SYNC without REPLCONF.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

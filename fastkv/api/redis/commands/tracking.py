@@ -1,7 +1,5 @@
 """CLIENT TRACKING and its companions, for client-side caching. `messaging/invalidations.py` sends the messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Counts one node's Redis commands, of which the compiled connections execute some and the sessions the others."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter, defaultdict, deque
 

@@ -1,7 +1,5 @@
 """MONITOR for the whole cluster. A node with a monitoring client polls all nodes, which record only while polled."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Describes Redis commands for the slow log and MONITOR."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import takewhile

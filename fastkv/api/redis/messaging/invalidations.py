@@ -5,8 +5,6 @@ ends the tracking of a key. Some clients ignore the message that invalidates the
 the table unless its readers get its name.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable

@@ -8,8 +8,6 @@ each database that its name covers, limited to the keys and events that it cover
 closed, so that the client reconnects and subscribes again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial

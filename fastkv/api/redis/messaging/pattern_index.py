@@ -1,7 +1,5 @@
 """Finds the patterns that may match a channel, so that a message need not be compared with all of them."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from fastkv._core.redis.helpers.glob import literal_prefix

@@ -6,8 +6,6 @@ Shard channels have their own names and commands, and belong to a hash slot. Oth
 See `keyspace_notifications` for the channels that report changes to keys.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack

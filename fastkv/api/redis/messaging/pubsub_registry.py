@@ -5,8 +5,6 @@ stored: a client that is not subscribed at the time, or whose node is unreachabl
 learns of the gap as it would from Redis: its connection is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict

@@ -3,8 +3,6 @@
 A node that has just started applies old entries. Their messages are dropped until its first read round has finished.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

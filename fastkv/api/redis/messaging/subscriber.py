@@ -1,7 +1,5 @@
 """One client's subscriptions, and the messages on their way to it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -5,8 +5,6 @@ A peer's counts are ignored while it is not responsive, and discarded with its l
 While some are missing, because they exceed the limit or are still arriving, PUBSUB fails rather than leave them out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ Most clients ignore an invalidation of a key whose reply they still await. So fr
 reply, invalidations are *held*. If that takes long, they are sent both early and after the reply.
 """
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass, field
 from enum import Enum

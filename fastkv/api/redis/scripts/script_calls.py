@@ -4,8 +4,6 @@ A script runs in a fiber, so nothing here may wait or use the event loop. PUBSUB
 that the peers have sent, as PUBLISH does. `spend` counts work towards the script's time, and may pause it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import chain
 

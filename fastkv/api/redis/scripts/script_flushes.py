@@ -5,8 +5,6 @@ they have replied, it exchanges no scripts. Links keep their order, so each repl
 had shared before the flush. A new link starts with the latest flush, for a node that has missed it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Fetches scripts from other nodes, so that a SHA-1 stays valid when a client moves or its node restarts."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Holds the replies that name a primary until the other nodes would give the same (docs/adr/0114)."""
 
-from __future__ import annotations
-
 from fastkv._core.codes import Status
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import CommandError

@@ -1,7 +1,5 @@
 """The addresses that Sentinel and the cluster protocol announce to Redis clients; see `service.advertised`."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Literal
 

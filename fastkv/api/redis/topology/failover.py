@@ -4,8 +4,6 @@ Clients look for a new master on one of two signals. Most do when their connecti
 closes its connections. Others, such as Jedis, wait for an event, so every node publishes those of a sentinel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -6,8 +6,6 @@ keeps the current one for as long as that can serve. Safety does not depend on t
 Each site has its own master, and lists only its own members. In a site without the leader, the first member chooses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ After `sunsubscribe`, ioredis asks one random node for the slots, and never agai
 message waits until all nodes know the new owner, and the new owner's SPUBLISH waits for it (docs/adr/0114).
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The other shards, as Redis Cluster clients see them."""
 
-from __future__ import annotations
-
 from fastkv.api.redis.topology.discovery import cluster_id
 from fastkv.api.redis.topology.shard import Shard, ShardNode
 from fastkv.config import HostPort, parse_host_port

@@ -4,8 +4,6 @@ Some clients learn of another primary only from MOVED, and then ask the node tha
 port outlives the other ports, and redirects commands like a Redis primary that has become a replica.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

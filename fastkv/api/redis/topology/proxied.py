@@ -3,8 +3,6 @@
 Envoy asks for these rules with a prefix of its user name. It opens a separate connection for each transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fastkv.api.redis.client_info import ProxyStage

@@ -1,7 +1,5 @@
 """The events that a sentinel publishes to its own subscribers, in the format of Redis Sentinel."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fastkv.api.redis.topology.discovery import cluster_id

@@ -1,7 +1,5 @@
 """The primary and the replicas that Redis Cluster clients see (docs/adr/0081)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fastkv._core.redis.leader.growth import DiskState

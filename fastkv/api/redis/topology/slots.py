@@ -1,7 +1,5 @@
 """What hash slots mean for Redis sessions. The engine checks the keys of commands itself."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The ACL commands describe fastkv's users and roles truthfully."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """ACL SETUSER and DELUSER grant what Redis grants, or refuse the rule by name and change nothing."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Blocking commands on real sockets: how they end, and that no element is lost with its client."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """CLIENT REPLY, LIST, KILL and NO-TOUCH."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The cluster port describes a single shard in Redis' formats, and the other ports stay standalone."""
 
-from __future__ import annotations
-
 import random
 import re
 import socket

@@ -1,7 +1,5 @@
 """COMMAND and the HELP subcommands."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

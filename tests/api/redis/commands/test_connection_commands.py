@@ -1,7 +1,5 @@
 """Commands about the connection and the server, whose replies are compared with those of Redis."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

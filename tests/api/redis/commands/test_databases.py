@@ -1,7 +1,5 @@
 """Numbered databases, long keys and large values through Redis commands."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from itertools import count

@@ -1,7 +1,5 @@
 """SLOWLOG, LATENCY, MONITOR and the statistics of INFO on one node. `tests/e2e/test_diagnosis.py` has a cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.service.request_metrics import Distribution

@@ -1,7 +1,5 @@
 """JSON documents on a node's Redis port, together with the features of connections."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 

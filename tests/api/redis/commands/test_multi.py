@@ -1,7 +1,5 @@
 """MULTI is one transaction, and WATCH sees every change. `test_differential` compares the replies with Redis."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.version import PROTOCOL_VERSION

@@ -1,7 +1,5 @@
 """Every node tells clients where to find it, as Redis' sentinels tell of masters."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A server command does something true, or fails and names its replacement."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

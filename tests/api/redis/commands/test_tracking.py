@@ -1,7 +1,5 @@
 """CLIENT TRACKING on one node. `tests/redis/test_client_caches.py` has followers and failovers."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import time

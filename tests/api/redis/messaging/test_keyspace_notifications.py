@@ -1,7 +1,5 @@
 """Keyspace notifications name the events that Redis names, and ordinary watchers see only changes."""
 
-from __future__ import annotations
-
 import shlex
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A script waits until the peers have delivered its connection's earlier PUBLISH, however slow their links are."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Messages and notices reach who listens, in the words of a real Redis 7.4."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv.api.redis.replies import encode

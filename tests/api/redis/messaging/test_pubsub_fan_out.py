@@ -1,7 +1,5 @@
 """Many channels or many subscribers are handled over several event-loop iterations."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

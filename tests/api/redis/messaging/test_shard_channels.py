@@ -1,7 +1,5 @@
 """Shard channels behave as in Redis 7.4, and are separate from ordinary channels."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The copy of a peer's subscriber counts is bounded, and is repaired after lost frames."""
 
-from __future__ import annotations
-
 import asyncio
 import tracemalloc
 from types import SimpleNamespace

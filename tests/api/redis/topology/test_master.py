@@ -1,7 +1,5 @@
 """How the nodes choose the master, in situations that real clusters reach only by chance."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace

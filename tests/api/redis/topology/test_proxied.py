@@ -1,7 +1,5 @@
 """The rules for a connection that a proxy shares among its clients. tests/shards/ runs the real Envoy."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.frontend import rate_limit

@@ -1,7 +1,5 @@
 """Interferes with a cutover that runs in the test's process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """`fastkv import --cutover` and `--detach` end following."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

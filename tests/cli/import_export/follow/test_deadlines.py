@@ -1,7 +1,5 @@
 """Functions and the TTLs of hash fields move in from Redis 8 and Valkey 9, and back."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """After a cutover, no server of a Redis with replicas and Sentinels accepts a write."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from contextlib import ExitStack

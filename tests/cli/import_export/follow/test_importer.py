@@ -1,7 +1,5 @@
 """`fastkv import --follow` keeps an exact copy of a real Redis, or stops."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """What a replica's link counts as part of the stream. A real Redis shows this only in a rare race."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing, nullcontext
 from unittest import mock

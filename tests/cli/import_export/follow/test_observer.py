@@ -1,7 +1,5 @@
 """Redis does not rely on the importer as it does on a replica."""
 
-from __future__ import annotations
-
 import os
 import signal
 

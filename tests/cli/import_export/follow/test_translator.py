@@ -1,7 +1,5 @@
 """The forms that Redis 7.0 does not replicate, but older or newer servers do."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

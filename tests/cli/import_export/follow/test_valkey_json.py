@@ -1,7 +1,5 @@
 """The target repeats the writes of valkey-json. The expected documents are those that the module has produced."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

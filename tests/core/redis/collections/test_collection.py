@@ -1,7 +1,5 @@
 """Collections in the engine: their heads, their cost in the log, and the deletion of their pages."""
 
-from __future__ import annotations
-
 import math
 import random
 import struct

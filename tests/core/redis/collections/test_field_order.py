@@ -1,7 +1,5 @@
 """A small hash keeps its fields in the order of insertion."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

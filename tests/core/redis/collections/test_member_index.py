@@ -1,7 +1,5 @@
 """When a sorted set has an index by member, and that its commands work on both sides of that boundary."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.redis.collections.collection import tree_count

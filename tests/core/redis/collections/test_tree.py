@@ -1,7 +1,5 @@
 """The counted B+tree against a Python list, and the format of its pages."""
 
-from __future__ import annotations
-
 import bisect
 import random
 import struct

@@ -1,7 +1,5 @@
 """The conditional writes of Redis 8 and Valkey 9: SET IFEQ, DELEX, DELIFEQ, MSETEX and HSETEX NX."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """DUMP and RESTORE, whose payloads are exchanged with a real Redis."""
 
-from __future__ import annotations
-
 import random
 import struct
 import tracemalloc

@@ -1,7 +1,5 @@
 """FUNCTION and FCALL."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

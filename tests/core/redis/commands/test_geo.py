@@ -1,7 +1,5 @@
 """Geospatial commands in the engine."""
 
-from __future__ import annotations
-
 import math
 import random
 

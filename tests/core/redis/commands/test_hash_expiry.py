@@ -1,7 +1,5 @@
 """The TTLs of hash fields."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Hash and set commands: the comparison with Redis, scans and random samples."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """HyperLogLog in the engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.core.redis.arguments import disturb, element, key, keys

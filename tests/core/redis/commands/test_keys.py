@@ -1,7 +1,5 @@
 """Commands on keys of any type and on whole databases, in the engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY, KeyType, Kind, LeaseOp, Status

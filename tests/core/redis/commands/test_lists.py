@@ -1,7 +1,5 @@
 """List commands: the comparison with Redis, and blocking."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Status

@@ -1,7 +1,5 @@
 """Scripts: the same replies as from Redis, no way out of the sandbox, and a limit on everything."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

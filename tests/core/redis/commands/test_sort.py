@@ -1,7 +1,5 @@
 """SORT and SORT_RO, compared with Redis, and their limits."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

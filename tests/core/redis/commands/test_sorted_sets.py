@@ -1,7 +1,5 @@
 """The sorted-set commands, compared with Redis, and what a comparison cannot show."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.codes import Status

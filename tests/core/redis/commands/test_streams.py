@@ -1,7 +1,5 @@
 """Streams and their consumer groups."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Strings, counters, bits and expiry in the engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.core.redis.differential import installed

@@ -1,7 +1,5 @@
 """The internal commands that keep popped list elements, and release or return them."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.redis.internal_commands.kept_pops import KEEP, RECOVER, RELEASE, RETURN

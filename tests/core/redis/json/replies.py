@@ -1,7 +1,5 @@
 """Replies as a client decodes them."""
 
-from __future__ import annotations
-
 import hiredis
 
 from tests.core.redis.local import LocalEngine

@@ -1,7 +1,5 @@
 """Invalid and excessive input gets an error, and changes nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.core.redis.local import LocalEngine

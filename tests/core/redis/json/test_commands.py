@@ -1,7 +1,5 @@
 """The replies of the JSON commands. Each table is a session: a command, an arrow and the reply as Python."""
 
-from __future__ import annotations
-
 import ast
 import shlex
 

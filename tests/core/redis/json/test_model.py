@@ -1,7 +1,5 @@
 """Random documents and edits, compared with Python's objects as orjson writes them."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """Which keys the leader evicts."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Commands on entries in flight give the same replies and the same data as on the applied state."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """The libraries of scripts give the same results and errors as those of Redis, for seeded random input."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.core.redis.differential import installed

@@ -1,7 +1,5 @@
 """A script's fiber also pauses in the work that Lua does without the hook."""
 
-from __future__ import annotations
-
 import pytest
 
 from fastkv._core.fiber import Fiber

@@ -1,7 +1,5 @@
 """The memtable: ordering, records, visibility to views, and memory use."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import struct

@@ -1,7 +1,5 @@
 """The record cache returns the latest value and stays within its budget."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The compiled search in an LMDB file matches the `lmdb` package, in every state of the file."""
 
-from __future__ import annotations
-
 import os
 import random
 import struct

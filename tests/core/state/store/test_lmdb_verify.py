@@ -1,7 +1,5 @@
 """LMDB page verification matches the reference, on intact and corrupt trees."""
 
-from __future__ import annotations
-
 import os
 import random
 import struct
