@@ -5,6 +5,9 @@ UTF-8 byte becomes a lone surrogate, and `records.encode_text` refuses the entry
 """
 
 import codecs
+import io
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import BinaryIO, TextIO
 
 from fastkv.import_export.records import BadImportError
@@ -35,12 +38,17 @@ def detect_encoding(head: bytes) -> str:
     return "utf-8"
 
 
-def open_text(file: BinaryIO, encoding: str | None = None) -> TextIO:
-    """Open a file as text from its start, without newline translation. Closing the result leaves `file` open."""
+@contextmanager
+def open_text(file: BinaryIO, encoding: str | None = None) -> Iterator[TextIO]:
+    """Read a file as text from its start, without newline translation, and leave it open."""
     file.seek(0)
     encoding = encoding or detect_encoding(file.read(HEAD_BYTES))
     file.seek(0)
     try:
-        return open(file.fileno(), encoding=encoding, errors="surrogateescape", newline="", closefd=False)
+        text = io.TextIOWrapper(file, encoding=encoding, errors="surrogateescape", newline="")
     except LookupError:
         raise BadImportError(f"unknown encoding {encoding!r}") from None
+    try:
+        yield text
+    finally:
+        text.detach()

@@ -4,7 +4,6 @@ The file is a sequence of records, each starting with a type byte. Records have 
 cannot store, such as those of modules, must be parsed in order to skip them. A `Skipper` does that.
 """
 
-import os
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -50,14 +49,8 @@ METADATA_RECORDS: dict[int, Skipper] = {
 
 def is_rdb(file: BinaryIO) -> bool:
     """Return whether a file starts with an RDB header."""
-    file.flush()
-    # Bypasses the file's buffer, because `open_text` shares the descriptor. Windows has no `os.pread`.
-    descriptor = file.fileno()
-    position = os.lseek(descriptor, 0, os.SEEK_CUR)
-    os.lseek(descriptor, 0, os.SEEK_SET)
-    header = os.read(descriptor, HEADER_BYTES)
-    os.lseek(descriptor, position, os.SEEK_SET)
-    return HEADER.fullmatch(header) is not None
+    file.seek(0)
+    return HEADER.fullmatch(file.read(HEADER_BYTES)) is not None
 
 
 def read_rdb(

@@ -14,6 +14,7 @@ from fastkv.import_export.formats import csv_format
 from fastkv.import_export.formats.cells import escape
 from fastkv.import_export.formats.charset import open_text
 from fastkv.import_export.formats.detect_format import read_entries
+from fastkv.import_export.formats.rdb import is_rdb
 from fastkv.import_export.records import BadImportError, Entry, Refused, to_base64
 
 TABLE = 'key,value\nuser:john,John Doe\nuser:mary,"Major, Mary"\ncity,Zürich\nlines,"a\r\nb"\nempty,\n'
@@ -282,3 +283,16 @@ EARLIER = {
     b"\xfe": b"",
 }
 """What the files in that directory were exported from."""
+
+
+@pytest.mark.parametrize("rows", [10, 10_000, 200_000])
+def test_a_file_is_read_from_its_start_whatever_the_size_of_its_buffer(tmp_path: Path, rows: int) -> None:
+    """Python's buffer is 128 KiB, or the file system's block size if that is larger, as on NFS."""
+    content = "".join(f"key-{row},value\r\n" for row in range(rows))
+    (tmp_path / "file").write_bytes(content.encode())
+    with open(tmp_path / "file", "rb", buffering=1 << 20) as file:
+        for _ in range(2):
+            assert not is_rdb(file)
+            with open_text(file) as text:
+                is_whole = text.read() == content
+            assert is_whole
