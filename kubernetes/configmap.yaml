@@ -96,8 +96,6 @@ data:
     members.py wait COUNT         wait until the cluster has COUNT ready voters
     """
 
-    from __future__ import annotations
-
     import http.client
     import json
     import os

@@ -26,6 +26,7 @@ MISSING = {"darwin": _NOT_ON_MACOS.split(), "win32": f"{_NOT_ON_MACOS} {_NOT_ON_
 """The modules and attributes that each value of `sys.platform` lacks."""
 
 _PRELUDE = """
+import asyncio.selector_events      # takes os.sysconf for granted if sockets have sendmsg, which they lack on Windows
 import importlib, sys
 for name in {missing!r}:
     module, _, attribute = name.partition(".")

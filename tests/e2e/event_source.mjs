@@ -2,6 +2,7 @@
 import { EventSource } from 'eventsource';
 
 const source = new EventSource(process.argv[2]);
+setInterval(() => {}, 60_000); // the package's timer for reconnecting does not keep Node.js running
 const print = (line) => console.log(JSON.stringify(line));
 source.onopen = () => print({ type: 'open' });
 source.onmessage = (event) => print({ type: 'message', ...JSON.parse(event.data) });

@@ -25,7 +25,7 @@ from fastkv.wire.peer import (
     encode_message,
     encode_publish,
 )
-from tests.core.strategies import damaged, entry_lists, u8, u64
+from tests.core.strategies import damaged, entry_lists, u64
 from tests.reference.raft_frames import RAFT_BODY
 
 FIELDS = [name for name in dir(Message) if name != "segments" and not name.startswith("_")]
@@ -182,10 +182,11 @@ def test_forward_that_no_node_sends_is_refused(body: bytes) -> None:
         decode_forward(body)
 
 
-@given(u8.filter(lambda kind: kind not in {Kind.ENTRY_SESSION, *(operation.kind for operation in OPERATIONS)}))
-def test_only_commands_are_forwarded(kind: int) -> None:
-    with pytest.raises(ValueError, match="neither a command nor SESSION"):
-        decode_forward(forward_body([(kind, PUT[1])]))
+def test_only_commands_are_forwarded() -> None:
+    for kind in set(range(256)) - {Kind.ENTRY_SESSION, *(operation.kind for operation in OPERATIONS)}:
+        reason = "invalid command" if kind == Kind.ENTRY_AS_USER else "neither a command nor SESSION"
+        with pytest.raises(ValueError, match=reason):
+            decode_forward(forward_body([(kind, PUT[1])]))
 
 
 def test_session_openings_are_forwarded_completely_or_not_at_all() -> None:
