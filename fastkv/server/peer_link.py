@@ -406,6 +406,8 @@ class PeerLinks:
 
     def is_draining(self) -> bool:
         """Return whether to wait before the next `offer`, for a burst to drain or for the first attempts to link."""
+        if not self._started:       # the ports are open already
+            return True
         if self._untried and time.monotonic() - self._started_at < BACKPRESSURE_S:
             return True
         near = [peer.link for name, peer in self._peers.items() if name not in self.remote_peers]

@@ -139,6 +139,21 @@ def test_a_node_that_has_just_started_leaves_nobody_out(cluster: Cluster, stack:
     cluster.wait_until_ready()
 
 
+def test_a_node_that_does_not_know_the_cluster_s_version_yet_passes_messages_on(tmp_path: Path) -> None:
+    """Without the node that bootstraps the cluster, the others stay in the state that a restart passes through."""
+    cluster = Cluster(tmp_path, settings=PATIENT)
+    _, sender, receiver = cluster
+    with ExitStack() as stack:
+        for node in (sender, receiver):
+            node.start()
+            stack.callback(node.kill)
+            wait_for_port(node.raft_port)
+        eventually(lambda: links_up(sender, receiver) and links_up(receiver, sender), what="the links")
+        subscriber = listen(stack, receiver, "early")
+        ask(sender, "PUBLISH", "early", "first")
+        assert messages(subscriber, 1) == [b"first"]
+
+
 def test_a_third_node_passes_the_news_on_while_a_link_is_cut(cluster: Cluster, stack: ExitStack) -> None:
     sender, receiver = cluster.followers()
     subscriber = listen(stack, receiver, "cut")

@@ -402,6 +402,7 @@ def test_publishers_wait_for_a_backlog_but_not_for_a_stuck_peer(monkeypatch, cap
     async def scenario() -> None:
         peer, events = Peer(), Events()
         links = events.links(await peer.start())
+        assert links.is_draining(), "a node accepts clients before it dials"
         links.start()
         monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 3600)
         assert links.is_draining(), "the first attempt to link is in progress"
