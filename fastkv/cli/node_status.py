@@ -49,11 +49,13 @@ async def connect_all(
     addresses: Sequence[Address], timeout_s: float
 ) -> AsyncIterator[dict[str, AsyncClient | FastKVError]]:
     """Connect to the nodes concurrently and yield a client or an error for each. Close the clients on exit."""
-    clients = [async_client(str(address), timeout=timeout_s, follow_leader=False) for address in addresses]
+    connect_s = connect_timeout(timeout_s)
+    options = {"timeout": timeout_s, "connect_timeout": connect_s, "follow_leader": False}
+    clients = [async_client(str(address), **options) for address in addresses]
 
     async def connected(client: AsyncClient) -> AsyncClient | FastKVError:
         try:
-            await client.connect(timeout=connect_timeout(timeout_s))
+            await client.connect(timeout=connect_s)
         except FastKVError as error:
             return error
         return client

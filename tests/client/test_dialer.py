@@ -13,6 +13,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
+from fastkv.cli.node_status import connect_all
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
@@ -106,6 +107,20 @@ async def test_a_node_has_time_to_check_a_password(node: Relay, clock: Clock) ->
     await kv.close()
     with pytest.raises(fastkv.Unavailable, match=r"timed out after 0\.2 s"):
         await clock.run_out(connect(node.address, connect_timeout=0.2), after=until(lambda: hellos))
+
+
+async def test_a_command_spends_its_whole_time_for_connecting_on_a_slow_handshake(node: Relay, clock: Clock) -> None:
+    async def connect_to_node() -> object:
+        async with connect_all([Address.parse(node.address)], timeout_s=60) as clients:
+            return clients[node.address]
+
+    hellos: list[Request] = []
+    node.on[Opcode.HELLO] = hellos.append
+    connecting = asyncio.ensure_future(connect_to_node())
+    await until(lambda: hellos)
+    await clock.advance(2)
+    hellos[0].serve()
+    assert isinstance(await connecting, AsyncClient)
 
 
 async def test_a_foreign_address_does_not_hide_the_next_one(
