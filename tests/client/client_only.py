@@ -26,8 +26,12 @@ MISSING = {"darwin": _NOT_ON_MACOS.split(), "win32": f"{_NOT_ON_MACOS} {_NOT_ON_
 """The modules and attributes that each value of `sys.platform` lacks."""
 
 _PRELUDE = """
-import asyncio.selector_events      # takes os.sysconf for granted if sockets have sendmsg, which they lack on Windows
-import importlib, sys
+import importlib, os, sys
+
+# The standard library's Linux code needs two of the functions that are removed below.
+import asyncio.selector_events
+os.process_cpu_count = os.cpu_count
+
 for name in {missing!r}:
     module, _, attribute = name.partition(".")
     if attribute:

@@ -163,4 +163,4 @@ def test_django_s_own_tests_of_its_cache(cluster: Cluster, tmp_path: Path) -> No
         command, cwd=django / "tests", env=environment, capture_output=True, text=True, timeout=280, check=False
     )
     assert done.returncode == 0, done.stderr
-    assert "Ran 62 tests" in done.stderr
+    assert "Ran 71 tests" in done.stderr

@@ -223,6 +223,7 @@ def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monk
         leave_free(node, MIB)
         eventually(lambda: spare_bytes(node) <= 16 * MIB, what="the node to return its spare space")
         leave_free(node, 16 * MIB)      # too little for a copy
+        eventually(lambda: node.put("count", "0")[0] in (200, 201), what="writes to resume")
         kept, first = keys[::5] + keys[2::5], last_transaction(node)
         for is_due in (lambda: last_transaction(node) >= first + 6, lambda: has_holes(node)):
             count = kill_while_defragmenting(node, is_due)
