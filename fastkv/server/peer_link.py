@@ -175,6 +175,11 @@ class PeerLink(asyncio.Protocol):
         assert self._transport is not None, "called only on a ready link"
         return LinkState(self._created_ms, self.pending_bytes + self._transport.get_write_buffer_size())
 
+    @property
+    def can_publish(self) -> bool:
+        """Whether it carries PUBLISH frames. A node that has just started may not know the cluster's version."""
+        return self.ready and capabilities_of(self.version).publishing
+
     def has_capacity(self, offered_bytes: int, limit_bytes: int) -> bool:
         """Return whether a best-effort frame fits, and count it if so. Raft traffic has priority.
 
@@ -393,12 +398,12 @@ class PeerLinks:
         return True
 
     def offer(self, frame: bytes) -> list[str]:
-        """Queue a best-effort frame for every peer. Return those that do not get it: the congested and unlinked."""
+        """Queue a PUBLISH frame for every peer. Return those that do not get it: the unlinked, old and congested."""
         limit_bytes = self._output_limit_bytes // 2     # a larger frame could make `flush` or the peer drop the link
         skipped = []
         for name, peer in self._peers.items():
             link = peer.link
-            if link is None or not link.ready or not link.has_capacity(len(frame), limit_bytes):
+            if link is None or not link.can_publish or not link.has_capacity(len(frame), limit_bytes):
                 skipped.append(name)
             elif link.queue(frame):
                 self._dirty.append(link)

@@ -184,17 +184,10 @@ class NodeService:
         A node delivers it once it has applied the entry at `after_index`. Without `shard_channels`, a node would treat
         a `sharded` message as an ordinary one, so the caller must check that capability.
         """
-        if self._node.capabilities.publishing or self._can_publish_on_all_links():
-            skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
-            self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
-        else:
-            skipped = list(self._node.peers.addresses)
+        skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
+        self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
         if sharded or channel not in self.internal_channels:
             self.gaps.note_published(skipped)
-
-    def _can_publish_on_all_links(self) -> bool:
-        """Ask the links, because a node that has just started may not know the cluster's protocol version."""
-        return all(link.publishing for link in self._links.link_capabilities().values())
 
     def link_changed(self, peer: str) -> None:
         """Handle a link to a peer that has come up or gone down."""

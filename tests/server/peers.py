@@ -15,6 +15,7 @@ from fastkv.wire.peer import encode_message
 
 DISK = 77
 REPLY = encode_hello_reply(HelloReply(1, 1 << 20, 1 << 20, "b", "test", "", "", DISK))
+REPLY_WITH_PUBLISH = encode_hello_reply(HelloReply(3, 1 << 20, 1 << 20, "b", "test", "", "", DISK))
 HEARTBEAT_FRAME = encode_message(Message(HEARTBEAT, "a", "b", 1))
 
 
@@ -24,9 +25,9 @@ class Peer:
     It knows second connections, unless `knows_second` is false.
     """
 
-    def __init__(self, status: int = Status.OK) -> None:
+    def __init__(self, status: int = Status.OK, reply: bytes = REPLY) -> None:
         self.status = status
-        self.reply = REPLY
+        self.reply = reply
         self.speaks = {1, 2}
         self.dialled: list[int] = []
         """The versions of the HELLOs that came, but for those of second connections."""

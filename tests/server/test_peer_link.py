@@ -17,7 +17,7 @@ from fastkv.server import dialer, peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink
 from fastkv.wire.client import HelloReply, encode_hello_reply
 from fastkv.wire.peer import decode_publish, encode_message, encode_publish
-from tests.server.peers import DISK, HEARTBEAT_FRAME, REPLY, Events, Peer, run
+from tests.server.peers import DISK, HEARTBEAT_FRAME, REPLY, REPLY_WITH_PUBLISH, Events, Peer, run
 
 
 def test_frames_arrive_in_order_and_a_lost_link_comes_back() -> None:
@@ -91,9 +91,22 @@ def test_a_heartbeat_is_not_blocked_by_unread_entries() -> None:
     run(scenario)
 
 
-def test_droppable_frames_do_not_pile_up_for_a_peer_that_does_not_read() -> None:
+def test_a_peer_that_does_not_know_publish_is_skipped() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
+        links = events.links(await peer.start())
+        links.start()
+        assert await events.next() == "b linked"
+        assert links.offer(encode_publish(b"news", b"text")) == ["b"]
+        await links.close()
+        peer.server.close()
+
+    run(scenario)
+
+
+def test_droppable_frames_do_not_pile_up_for_a_peer_that_does_not_read() -> None:
+    async def scenario() -> None:
+        peer, events = Peer(reply=REPLY_WITH_PUBLISH), Events()
         links = events.links(await peer.start())
         links.offer(encode_publish(b"news", b"nobody is there"))
         links.start()
@@ -385,7 +398,7 @@ def test_a_burst_that_cannot_wait_is_not_dropped_at_once(monkeypatch) -> None:
     monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 3600)
 
     async def scenario() -> None:
-        peer, events = Peer(), Events()
+        peer, events = Peer(reply=REPLY_WITH_PUBLISH), Events()
         links = events.links(await peer.start())
         links._output_limit_bytes = 64 * OFFERED_BYTES
         links.start()
@@ -400,7 +413,7 @@ def test_a_burst_that_cannot_wait_is_not_dropped_at_once(monkeypatch) -> None:
 
 def test_publishers_wait_for_a_backlog_but_not_for_a_stuck_peer(monkeypatch, caplog) -> None:
     async def scenario() -> None:
-        peer, events = Peer(), Events()
+        peer, events = Peer(reply=REPLY_WITH_PUBLISH), Events()
         links = events.links(await peer.start())
         assert links.is_draining(), "a node accepts clients before it dials"
         links.start()
