@@ -78,7 +78,7 @@ class LoopThread:
     """An event loop on a daemon thread that starts with the first call."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()      # only its owner can release it
         self._stopped = False
         self._thread: threading.Thread | None = None
 
@@ -117,24 +117,34 @@ class LoopThread:
                 call.begin(self._loop)
             return call.wait()
         except BaseException:
+            self._release_lock()
             call.cancel()  # for KeyboardInterrupt; no effect on a finished call
             raise
 
     def stop(self, last: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run `last`, then stop all tasks, the loop and the thread. Idempotent."""
         call = _LoopCall(last)
-        with self._lock:
-            if self._stopped:
-                return
-            self._stopped = True
-            if self._thread is None:
-                return
-            call.begin(self._loop)
+        try:
+            with self._lock:
+                if self._stopped:
+                    return
+                self._stopped = True
+                if self._thread is None:
+                    return
+                call.begin(self._loop)
+        except BaseException:
+            self._release_lock()
+            raise
         try:
             call.wait()
         finally:
             self._loop.call_soon_threadsafe(self._stop.set)
             self._thread.join()
+
+    def _release_lock(self) -> None:
+        """Release the lock if this thread holds it. In Python 3.14, Ctrl-C can end a `with` block without doing so."""
+        with contextlib.suppress(RuntimeError):
+            self._lock.release()
 
 
 def _reject_green_threads() -> None:

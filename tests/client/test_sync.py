@@ -8,6 +8,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -172,3 +173,30 @@ def test_ctrl_c_may_come_at_any_moment(node: Relay) -> None:
         assert interrupted > 100
         assert kv.put("a", "b") == node.base + 1
     assert not client_threads()
+
+
+@pytest.mark.parametrize("method", ["call", "stop"])
+def test_ctrl_c_does_not_leave_the_loop_s_lock_held(method: str) -> None:
+    """Python 3.14 can run a signal handler after `with` has taken a lock, and before it would release it."""
+    thread = LoopThread()
+    thread.call(partial(asyncio.sleep, 0))
+    lock = thread._lock
+
+    class InterruptedLock:
+        release = lock.release
+
+        def __enter__(self) -> None:
+            lock.acquire()
+            raise KeyboardInterrupt
+
+        def __exit__(self, *error: object) -> None:
+            lock.release()
+
+    thread._lock = InterruptedLock()
+    with pytest.raises(KeyboardInterrupt):
+        getattr(thread, method)(partial(asyncio.sleep, 0))
+    thread._lock = lock
+    with ThreadPoolExecutor(1) as other:
+        assert other.submit(lock.acquire, blocking=False).result()
+        other.submit(lock.release).result()
+    thread.stop(partial(asyncio.sleep, 0))
