@@ -4,7 +4,7 @@
 compatibility guarantees.
 """
 
-__version__ = "0.6.0"
+__version__ = "0.6.1.dev0"
 
 PROTOCOL_VERSION = 11
 """The newest supported protocol version."""
