@@ -6,7 +6,6 @@ allocating an object. Watchers with the same filter share a `WatchGroup`, whose 
 """
 
 from array import array
-from os.path import commonprefix
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
@@ -35,12 +34,19 @@ cdef inline uint8_t key_event(const Event* event) noexcept:
     return EVENT_DEL if event.cause == Cause.DELETED else EVENT_EXPIRED
 
 
+cdef bytes common_prefix(bytes first, bytes second):
+    cdef Py_ssize_t length = 0, limit = min(len(first), len(second))
+    while length < limit and first[length] == second[length]:
+        length += 1
+    return first[:length]
+
+
 cdef class WatchGroup:
     """The watchers of one key or range that have the same options, and their pending events."""
 
     def __init__(self, bytes start not None, end, *, bint with_prev=False, int causes=-1, uint64_t notifications=0):
         self.start, self.end, self.with_prev, self.causes = start, end, with_prev, causes
-        self.prefix = start if end is None or end == prefix_end(start) else commonprefix([start, end])
+        self.prefix = start if end is None or end == prefix_end(start) else common_prefix(start, end)
         self.notifications = notifications
         self.out = WriteBuffer()
         self.watches = None
