@@ -32,7 +32,7 @@ HTTP_PORT_OFFSET = 920
 """The default HTTP port is the binary protocol port minus this offset: 9001 gives 8081."""
 
 APPENDS_PER_ITERATION = 16
-"""One event-loop iteration accepts writes for this many full-size APPENDs; more are rejected as OVERLOADED."""
+"""One event-loop iteration proposes writes for this many full-size APPENDs; more wait for the next."""
 
 AUTO = "auto"
 """The value of a setting that is derived from others."""

@@ -84,6 +84,7 @@ class Components:
         self.ingress = Ingress(
             self.machine.table, self.host.run_soon,
             value_limit_bytes=parameters.value_limit_bytes, open_limit_bytes=parameters.open_limit_bytes,
+            queue_limit_bytes=parameters.waiting_limit_bytes // 2,
         )  # fmt: skip
         self.ingress.databases = parameters.databases
         self.ingress.clock = self.host.clock

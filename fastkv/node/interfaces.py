@@ -107,9 +107,12 @@ class NodeParameters:
     """A peer that sends no status for this long is shown as Unknown."""
     value_limit_bytes: int
     open_limit_bytes: int
-    """The maximum size of a batch that is still open. Further requests fail with OVERLOADED."""
+    """The maximum size of a batch. Further writes go to the next one, and further reads fail with OVERLOADED."""
     waiting_limit_bytes: int
-    """The maximum size of the writes waiting for a leader or its reply. Further writes fail with OVERLOADED."""
+    """The maximum size of the writes waiting for a leader or its reply. Further writes fail with OVERLOADED.
+
+    Half as much may wait in the full batches of each ingress.
+    """
     log_memory_bytes: int
     """The size of the log kept in memory for lagging followers. Older entries are read from disk."""
     snapshot_log_bytes: int

@@ -326,6 +326,7 @@ class Node:
         self.ingress.refuse_writes = Status.SHUTTING_DOWN
         self.ingress.refuse_reads = Status.SHUTTING_DOWN
         self._take_writes()
+        self.ingress.refuse_open_writes(Status.SHUTTING_DOWN)
         self.commands.stop()
         parts.writes.stop()
         parts.admin.stop()

@@ -2,6 +2,7 @@
 
 import os
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from redis import ResponseError
@@ -112,6 +113,19 @@ def test_many_large_values_are_written_and_read_at_once(cluster):
         kv.put_many(dict.fromkeys(keys, value))
         assert sorted(next(watch).key for _ in keys) == keys
         assert {item.value for item in kv.get_many(keys)} == set(redis.mget(keys)) == {value}
+
+
+@pytest.mark.e2e
+def test_concurrent_writes_are_not_refused_for_overfilling_a_batch(tmp_path):
+    """A batch holds 64 KiB here. Six clients of each API write half as much each, to a leader and to a follower."""
+    value = os.urandom(32 << 10)
+    with running_cluster(tmp_path, etcd=True, settings={"raft": {"max_append_bytes": "4KiB"}}) as cluster:
+        for node in (cluster.leader(), cluster.followers()[0]):
+            with every_api(*[node] * 6) as clients, ThreadPoolExecutor(len(clients)) as pool:
+                keys = [f"{node.node_id}/{number}" for number in range(len(clients))]
+                for _ in range(10):
+                    list(pool.map(lambda client, key: client.put(key, value), clients, keys))
+                assert {clients[0].get(key) for key in keys} == {value}
 
 
 @pytest.mark.integration

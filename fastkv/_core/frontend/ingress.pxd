@@ -17,12 +17,16 @@ cdef class WriteBatch:
 
     # Close the batch and return its entries. The waiters keep them, to describe a command that is denied when applied.
     cdef object take_entries(self)
+    # Move the writes to a new batch, and return that.
+    cdef WriteBatch split_off(self)
 
 
 cdef class Ingress:
     cdef readonly Table table
     cdef readonly object on_wake
     cdef WriteBatch writes
+    cdef object queue                       # the full batches before `writes`, oldest first
+    cdef Py_ssize_t queued_bytes
     cdef WriteBatch deferred                # writes that need a newer protocol version, and separated keep-alives
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
@@ -30,6 +34,7 @@ cdef class Ingress:
     cdef bint awake
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
+    cdef Py_ssize_t queue_limit_bytes
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size
     cdef public uint8_t protocol_version    # the version that the cluster uses
     cdef public uint8_t newest_version      # the highest version it can reach; newer operations are rejected
@@ -70,6 +75,7 @@ cdef class Ingress:
         self, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t db, bytes body, uint64_t revision,
     ) except -1
     cdef WriteBatch batch_for_version(self, uint8_t since)
+    cdef int queue_open_batch(self) except -1
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
     ) except? NULL

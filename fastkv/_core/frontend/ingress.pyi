@@ -26,7 +26,13 @@ class Ingress:
     random_bits: Callable[[int], int] | None
     open_limit_bytes: int
     def __init__(
-        self, table: Table, on_wake: Callable[[], None], *, value_limit_bytes: int, open_limit_bytes: int
+        self,
+        table: Table,
+        on_wake: Callable[[], None],
+        *,
+        value_limit_bytes: int,
+        open_limit_bytes: int,
+        queue_limit_bytes: int = 0,
     ) -> None: ...
     def submit_frame(self, sink: Sink, request_id: int, opcode: int, body: bytes, db: int = 0) -> None: ...
     def submit(

@@ -6,7 +6,11 @@ round if there is no lease.
 
 The first request of an iteration wakes the node. When the node runs, it takes the batches, and later requests open new
 ones. This is group commit without a timer and without an allocation per operation.
+
+A full proposal batch waits in a queue. The node takes one batch per iteration, which bounds the iteration's work.
 """
+
+from collections import deque
 
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -61,6 +65,12 @@ cdef class WriteBatch:
         self.waiters.entries = self.entries.take()
         return self.waiters.entries
 
+    cdef WriteBatch split_off(self):
+        cdef WriteBatch other = WriteBatch()
+        other.entries, self.entries = self.entries, other.entries
+        other.waiters, self.waiters = self.waiters, other.waiters
+        return other
+
 
 cdef inline bint has_random_session_ids(Ingress ingress) noexcept:
     return ingress.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION
@@ -81,20 +91,25 @@ cdef inline bint has_strict_apply(Ingress ingress) noexcept:
 cdef class Ingress:
     """Batches requests and calls `on_wake` once per event-loop iteration to wake the node.
 
-    `value_limit_bytes` bounds one value. `open_limit_bytes` bounds the open proposal batch and, separately, the keys of
-    each open read batch; beyond it, a request is rejected with OVERLOADED.
+    `value_limit_bytes` bounds one value. `open_limit_bytes` bounds each proposal batch and the keys of each read batch.
+    Full proposal batches are queued until they reach `queue_limit_bytes`. Further requests fail with OVERLOADED.
     """
 
-    def __init__(self, Table table not None, on_wake, *, Py_ssize_t value_limit_bytes, Py_ssize_t open_limit_bytes):
+    def __init__(
+        self, Table table not None, on_wake, *, Py_ssize_t value_limit_bytes, Py_ssize_t open_limit_bytes,
+        Py_ssize_t queue_limit_bytes=0,
+    ):
         self.table = table
         self.on_wake = on_wake
         self.writes = WriteBatch()
+        self.queue = deque()
         self.deferred = WriteBatch()
         self.reads = ReadBatch()
         self.lease_reads = ReadBatch()
         self.awake = False
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
+        self.queue_limit_bytes = queue_limit_bytes
         self.growth_limit_bytes = PY_SSIZE_T_MAX
         self.protocol_version = self.newest_version = 0xFF      # every feature, unless the node says otherwise
         self.databases = DEFAULT_DATABASES
@@ -302,6 +317,12 @@ cdef class Ingress:
         self.deferred.since = max(self.deferred.since, since)
         return self.deferred
 
+    cdef int queue_open_batch(self) except -1:
+        """Move the open batch's writes to the queue. The batch stays open, because the caller adds to it next."""
+        self.queued_bytes += self.writes.entries.buffer.length
+        self.queue.append(self.writes.split_off())
+        return self.wake()
+
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
     ) except? NULL:
@@ -309,7 +330,10 @@ cdef class Ingress:
         cdef uint8_t* entry
         cdef uint16_t status = self.refuse_writes
         if status == Status.OK and batch.entries.buffer.length + nbytes > self.open_limit_bytes and batch.entries.count:
-            status = Status.OVERLOADED
+            if batch is self.writes and self.queued_bytes < self.queue_limit_bytes:
+                self.queue_open_batch()
+            else:
+                status = Status.OVERLOADED
         if status != Status.OK:
             self.reject(sink, request_id, opcode, status)
             return NULL
@@ -433,23 +457,31 @@ cdef class Ingress:
 
     @property
     def writes_bytes(self):
-        """The size of the open proposal batch."""
-        return self.writes.entries.buffer.length
+        """The size of the open proposal batch and the queued ones."""
+        return self.queued_bytes + self.writes.entries.buffer.length
 
     def take_writes(self):
-        """Return the open proposal batch and its waiters, and open a new batch. Returns None if it is empty."""
+        """Return the oldest proposal batch and its waiters, or None. Wake the node again if another batch remains."""
         cdef WriteBatch batch = self.writes
-        if not batch.entries.count:
+        if self.queue:
+            batch = self.queue.popleft()
+            self.queued_bytes -= batch.entries.buffer.length
+            self.wake()
+        elif batch.entries.count:
+            self.writes = WriteBatch()
+        else:
             return None
-        self.writes = WriteBatch()
         return batch.take_entries(), batch.waiters
 
     def refuse_open_writes(self, uint16_t status):
         """Fail the writes that the node has not taken yet."""
-        cdef WriteBatch writes = self.writes, deferred = self.deferred
+        cdef WriteBatch batch
+        cdef list batches = [*self.queue, self.writes, self.deferred]
+        self.queue.clear()
+        self.queued_bytes = 0
         self.writes, self.deferred = WriteBatch(), WriteBatch()
-        writes.waiters.fail(status)
-        deferred.waiters.fail(status)
+        for batch in batches:
+            batch.waiters.fail(status)
 
     def take_deferred_writes(self):
         """Like `take_writes`, for writes that wait for a newer protocol version. Also returns that version."""

@@ -673,7 +673,7 @@ cdef class GrpcConnection(BaseConnection):
             return False
         if nbytes > STREAM_WINDOW_BYTES and ingress.writes_bytes > max(
                 ingress.open_limit_bytes // 2 - nbytes, <Py_ssize_t>STREAM_WINDOW_BYTES):
-            return False            # the open batch would refuse it, or the small writes after it
+            return False            # it would fill the open batch, and delay the small writes after it
         self.messages_left -= 1
         self.bytes_left -= nbytes
         return True

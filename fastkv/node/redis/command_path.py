@@ -555,9 +555,9 @@ class CommandPath:
                 self._send(pending)
 
     def auth_changed(self) -> None:
-        """Refuse the open batch, which would get the stamp of the new permissions."""
-        if self._guard.auth_required and self.ingress.has_writes:
-            self.ingress.take_writes().waiters.fail(Status.OVERLOADED)
+        """Refuse the batches in the ingress, which would get the stamp of the new permissions."""
+        if self._guard.auth_required:
+            self.ingress.refuse_open_writes(Status.OVERLOADED)
 
     def installed(self) -> None:
         """Handle a snapshot, which may have replaced entries with replies. Only the leader can still send these."""
@@ -574,7 +574,7 @@ class CommandPath:
         self._handle_applied()
         self._leader.stop()
         self.ingress.fail_paused_reads(Status.SHUTTING_DOWN)
-        self.ingress.take_writes().waiters.fail(Status.SHUTTING_DOWN)
+        self.ingress.refuse_open_writes(Status.SHUTTING_DOWN)
         unsent, self._unsent = self._unsent, []
         for pending in unsent:
             self._fail(pending, Status.SHUTTING_DOWN)

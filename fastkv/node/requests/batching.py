@@ -35,7 +35,7 @@ class WriteBatcher:
         self._commands_until = 0
         self.is_delaying = False
         """Whether small writes do not wake the node."""
-        self._target_bytes = min(TARGET_BATCH_BYTES, ingress.open_limit_bytes // 4)  # a delay must not cause rejections
+        self._target_bytes = min(TARGET_BATCH_BYTES, ingress.open_limit_bytes // 4)  # a delay must not fill the batch
 
     def proposed(self, count: int, now: int) -> None:
         """Record a proposed batch of `count` writes, for which the next batch may wait."""

@@ -22,6 +22,8 @@ cdef class CommandIngress:
     cdef readonly Engine engine         # for the leader, whose requests may pause
     cdef readonly Engine reader         # for requests that run on the event loop's own stack
     cdef CommandBatch writes            # the open batch for the leader
+    cdef object queue                   # the full batches before it, oldest first
+    cdef Py_ssize_t queued_bytes
     cdef CommandBatch reads             # the open batch of `read_round`
     cdef object read_round
     cdef CommandBatch lease_reads       # the open batch of `lease_round`

@@ -1,6 +1,6 @@
 """Batches the requests for the Redis engine, as `ingress.pyx` does for all others.
 
-Requests that may write wait in one batch until the node passes it to the leader (`node/redis/command_path.py`).
+Requests that may write wait in batches until the node passes them to the leader (`node/redis/command_path.py`).
 Read-only requests join the next read round, and this node then executes them on its own state.
 """
 
@@ -37,6 +37,14 @@ cdef inline Py_ssize_t size_of(CommandBatch batch) noexcept:
     return batch.requests.length + batch.member_bytes
 
 
+cdef CommandBatch close_writes(CommandIngress owner):
+    """Return the open batch for the leader, and open a new one."""
+    cdef CommandBatch batch = owner.writes
+    batch.close()
+    owner.writes = CommandBatch()
+    return batch
+
+
 @cython.final
 cdef class CommandIngress:
     """`read_time()` returns the cluster time, and whether the log can delete the keys that have expired by then."""
@@ -46,11 +54,14 @@ cdef class CommandIngress:
         self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
         self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
         self.arguments, self.replies = Arguments(), Arguments()
+        self.queue = deque()
 
     cpdef int refusal(self, bint writes) noexcept:
         """Return the Status with which a request is refused now, or OK."""
         cdef int status = self.ingress.refuse_writes if writes else self.ingress.refuse_reads
         cdef CommandBatch batch = self.writes if writes else self.reads
+        if writes and self.queued_bytes < self.ingress.queue_limit_bytes:
+            return status
         if not writes and self.is_open(self.lease_reads) and size_of(self.lease_reads) > self.ingress.open_limit_bytes:
             batch = self.lease_reads
         if status == Status.OK and self.is_open(batch) and size_of(batch) > self.ingress.open_limit_bytes:
@@ -63,7 +74,7 @@ cdef class CommandIngress:
         return batch is self.writes or batch is self.reads and self.read_round is self.ingress.reads
 
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept:
-        """Long pipelines leave half of a batch to other connections, which would be refused."""
+        """Long pipelines leave half of a batch to other connections, so that one of them cannot fill the queue."""
         if batch is self.writes and not self.has_effects():
             return False            # the requests of the batch would not be executed in order
         return self.is_open(batch) and 2 * (size_of(batch) + nbytes) <= self.ingress.open_limit_bytes
@@ -76,8 +87,13 @@ cdef class CommandIngress:
 
     cpdef CommandBatch open_writes(self):
         """Return the open batch for the leader, or None if writes are refused."""
+        cdef CommandBatch full
         if self.refusal(True):
             return None
+        if size_of(self.writes) > self.ingress.open_limit_bytes:
+            full = close_writes(self)
+            self.queue.append(full)
+            self.queued_bytes += full.requests.length
         if self.wakes:
             self.ingress.wake()
         return self.writes
@@ -149,14 +165,26 @@ cdef class CommandIngress:
 
     @property
     def has_writes(self):
-        """Whether the batch for the leader has requests."""
-        return self.writes.waiters.count > 0 or len(self.writes.members) > 0
+        """Whether a batch for the leader has requests."""
+        return len(self.queue) > 0 or self.writes.waiters.count > 0 or len(self.writes.members) > 0
 
     def take_writes(self):
-        """Return the batch for the leader, and open a new one."""
-        self.writes.close()
-        taken, self.writes = self.writes, CommandBatch()
-        return taken
+        """Return the oldest batch for the leader. Wake the node again if another batch remains."""
+        if not self.queue:
+            return close_writes(self)
+        cdef CommandBatch batch = self.queue.popleft()
+        self.queued_bytes -= batch.requests.length
+        self.ingress.wake()
+        return batch
+
+    def refuse_open_writes(self, uint16_t status):
+        """Fail the requests for the leader that the node has not taken yet."""
+        cdef CommandBatch batch
+        cdef list batches = [*self.queue, close_writes(self)]
+        self.queue.clear()
+        self.queued_bytes = 0
+        for batch in batches:
+            batch.waiters.fail(status)
 
 
 cdef inline bint has_reads(ReadBatch batch) except -1:
@@ -168,11 +196,11 @@ cdef int find_pending(CommandIngress owner) except -1:
     cdef int pending = 0
     if ingress.has_other_work or (len(owner.paused) and not ingress.table.is_applying):
         pending |= PENDING_BACKGROUND
-    if ingress.writes.entries.count or ingress.deferred.entries.count:
+    if ingress.writes.entries.count or ingress.queued_bytes or ingress.deferred.entries.count:
         pending |= PENDING_WRITES
     if has_reads(ingress.reads) or has_reads(ingress.lease_reads):
         pending |= PENDING_READS
-    if owner.writes.waiters.count or owner.writes.members:
+    if owner.writes.waiters.count or owner.writes.members or owner.queue:
         pending |= PENDING_COMMANDS
     return pending
 
