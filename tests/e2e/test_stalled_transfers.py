@@ -76,7 +76,8 @@ def test_one_snapshot_is_enough(tmp_path: Path, stalled: str) -> None:
         assert behind.log_text().count("fetching the snapshot") == 1
         assert "installed the snapshot of entry" in behind.log_text()
         assert "sent the snapshot of entry" in source.log_text()
-        assert any(f"{behind.node_id} has installed a snapshot" in node.log_text() for node in others)
+        report = f"{behind.node_id} has installed a snapshot"
+        eventually(lambda: any(report in node.log_text() for node in others), what="the leader's report")
 
 
 def test_a_dead_source_is_not_waited_for(tmp_path: Path) -> None:
