@@ -1,7 +1,7 @@
 # The image for one fastkv node. See docs/deployment.md.
 #
-#   docker build -t fastkv:0.6.1.dev0 .
-#   docker build -t fastkv:0.6.1.dev0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
+#   docker build -t fastkv:0.7.0.dev0 .
+#   docker build -t fastkv:0.7.0.dev0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
 #
 # WITH may also be `otel`, for tracing.enabled, or "postgres otel".
 #

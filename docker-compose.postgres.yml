@@ -8,7 +8,7 @@
 version: "3.8"
 
 x-node: &node
-  image: ${KVSTORE_IMAGE:-fastkv:0.6.1.dev0-postgres}
+  image: ${KVSTORE_IMAGE:-fastkv:0.7.0.dev0-postgres}
   build:
     context: .
     args: {WITH: postgres}

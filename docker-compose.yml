@@ -10,7 +10,7 @@
 version: "3.8"
 
 x-node: &node
-  image: ${KVSTORE_IMAGE:-fastkv:0.6.1.dev0}
+  image: ${KVSTORE_IMAGE:-fastkv:0.7.0.dev0}
   build: .
   restart: unless-stopped
   # Time to transfer leadership and finish accepted requests.

@@ -4,9 +4,9 @@
 compatibility guarantees.
 """
 
-__version__ = "0.6.1.dev0"
+__version__ = "0.7.0.dev0"
 
-PROTOCOL_VERSION = 11
+PROTOCOL_VERSION = 12
 """The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
 """The oldest supported protocol version, which is that of release 0.1.0."""

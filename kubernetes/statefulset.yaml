@@ -54,7 +54,7 @@ spec:
       initContainers:
         # An init container does not run again when a removed node exits, so that node cannot add itself back.
         - name: prepare
-          image: fastkv:0.6.1.dev0
+          image: fastkv:0.7.0.dev0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -90,7 +90,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
       containers:
         - name: fastkv
-          image: fastkv:0.6.1.dev0
+          image: fastkv:0.7.0.dev0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -39,6 +39,7 @@ RELEASES = {
     "0.3.0": Release("2ca8a69c", 8),
     "0.4.0": Release("b2c1df73", 9),
     "0.5.0": Release("69eec05f", 10),
+    "0.6.0": Release("ac482a5d", 11),
 }
 
 
