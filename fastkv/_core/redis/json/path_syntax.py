@@ -1,4 +1,4 @@
-"""Parses JSONPath as RedisJSON reads it, and the legacy paths that do not start with `$`."""
+"""Parses JSONPath as RedisJSON reads it, but with the escapes of RFC 9535, and the legacy paths without `$`."""
 
 import re
 from functools import lru_cache
@@ -71,7 +71,9 @@ class Path(NamedTuple):
 
 _NAME = re.compile(r"[\w\-`~+#%$^/:\x80-\U0010ffff]+")
 _STRING = re.compile(r"""'((?:[^'\\]|\\.)*+)'|"((?:[^"\\]|\\.)*+)" """, re.DOTALL | re.VERBOSE)
-_ESCAPE = re.compile(r"""\\([\\'"])""")
+_ESCAPE = re.compile(r"(?s)\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})|\\u(?i:(?!d[89a-f])[0-9a-f]{4})|\\(.)")
+"""A surrogate pair, another code point, or else the character after the backslash."""
+_ESCAPED = dict(zip("fnrt/\\'\"", "\f\n\r\t/\\'\"", strict=True))
 _INDEX = re.compile(r"-?[0-9]{1,18}")
 _STRIDE = re.compile(r"[1-9][0-9]{0,17}")
 _LITERAL = re.compile(r"-?(0|[1-9][0-9]{0,99})(\.[0-9]+)?([eE][-+]?[0-9]{1,2})?|true|false|null")
@@ -172,10 +174,23 @@ class _Parser:
             indexes.append(self._match(_INDEX) or self.fail("an index"))
         return Indexes(tuple(map(int, indexes)))
 
-    def _string(self) -> bytes:
-        """Return a quoted string as JSON, or nothing. A backslash escapes only a quote and itself."""
+    def _string(self, *, is_pattern: bool = False) -> bytes:
+        """Return a quoted string as JSON, or nothing. A pattern keeps RE2's own escapes, such as a word boundary."""
         quoted = self._match(_STRING)
-        return orjson.dumps(_ESCAPE.sub(r"\1", quoted[1:-1])) if quoted else b""
+
+        def unescape(found: re.Match[str]) -> str:
+            if found[1] is None:
+                return str(orjson.loads(f'"{found[0]}"'))
+            if found[1] in _ESCAPED:
+                return _ESCAPED[found[1]]
+            if is_pattern:
+                return found[0]
+            if found[1] != "b":
+                self.at += found.start() - len(quoted)
+                self.fail(r"an escape as in JSON, such as \n or \u00f6; write a backslash as \\")
+            return "\b"
+
+        return orjson.dumps(_ESCAPE.sub(unescape, quoted)[1:-1]) if quoted else b""
 
     def _logic(self, operator: str) -> Test:
         tests: list[Test] = []
@@ -195,11 +210,12 @@ class _Parser:
             self._expect(")")
         else:
             left, operator = self._term(), self._match(_OPERATOR)
-            test = Comparison(left, operator, self._term() if operator else b"")
+            test = Comparison(left, operator, self._term(is_pattern=operator == "=~") if operator else b"")
         self._nesting -= 1
         return test
 
-    def _term(self) -> Query | bytes:
+    def _term(self, *, is_pattern: bool = False) -> Query | bytes:
         if (is_absolute := self._take("$")) or self._take("@"):
             return Query(is_absolute, self.steps())
-        return self._string() or self._match(_LITERAL).encode() or self.fail("@, $, a string, a number or a boolean")
+        literal = self._string(is_pattern=is_pattern) or self._match(_LITERAL).encode()
+        return literal or self.fail("@, $, a string, a number or a boolean")

@@ -111,8 +111,8 @@ def _search(text: Text, pattern: bytes, subject: bytes) -> bool:
     misses = _compile.cache_info().misses
     expression = _compile(pattern)
     text.budget.spend(100_000 if _compile.cache_info().misses > misses else 50)
-    if expression is None:
-        return False
+    if isinstance(expression, bytes):
+        raise ReplyError(expression)
     steps = expression.programsize * len(subject)
     if steps > MAX_MATCH_STEPS:
         raise ReplyError(b"ERR the regular expression is too complex for a string of %d bytes" % len(subject))
@@ -122,7 +122,7 @@ def _search(text: Text, pattern: bytes, subject: bytes) -> bool:
 
 @lru_cache(maxsize=8)
 def _compile(pattern: bytes) -> Any:
-    """Return a pattern that runs in linear time, or None if it is invalid: as in Redis, that matches nothing."""
+    """Return a pattern that runs in linear time, or the text of the error if RE2 cannot compile it."""
     import re2  # type: ignore[import-untyped]  # only these filters need it
 
     options = re2.Options()
@@ -131,7 +131,8 @@ def _compile(pattern: bytes) -> Any:
         return re2.compile(pattern, options)
     except re2.error as error:
         if "too large" in str(error):
-            raise ReplyError(b"ERR the regular expression is too complex; use smaller repetitions") from None
-        return None
+            return b"ERR the regular expression is too complex; use smaller repetitions"
+        reason = b" ".join(error.args[0][:200].split())
+        return b"ERR invalid regular expression: %b; use the syntax of RE2, which repeats at most 1000 times" % reason
     finally:
         re2.purge()     # its own cache would keep 128

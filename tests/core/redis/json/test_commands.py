@@ -141,7 +141,6 @@ def test_resp3_has_numbers_and_nested_types() -> None:
     ("$.goods[?(@.price > 1 || @.id == $.n && @.price <= 1.0)].id", "[1,2]"),
     ("$.goods[?(@.name != 'Tea')].id", "[2,3]"),
     ('$.goods[?(@.name =~ "(?i)^m")].id', "[2]"),
-    ('$.goods[?(@.name =~ "(")].id', "[]"),
     ("$.goods[?(@.id == '1')].id", "[]"),
 ])  # fmt: skip
 def test_paths(path: str, expected: str) -> None:
