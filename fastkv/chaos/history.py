@@ -98,7 +98,7 @@ class Recorder:
 
     def __init__(self, path: Path | str, clock: Callable[[], int] = time.monotonic_ns) -> None:
         self.path = Path(path)
-        self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC, 0o600)
         self._clock = clock
         self._lock = threading.Lock()
         self._numbers = itertools.count(1)

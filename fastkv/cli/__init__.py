@@ -11,6 +11,7 @@ Shared by the commands:
   with or without orjson; `stages`: the progress of offline commands
 * `hints`: the hint for each error code; `error_handling`: usage, file and output errors
 * `subprocesses`: child processes; `lock_runner`: runs a child process while a lock is held
+* `umask`: makes the files of every command private
 * `installation`: rejects server commands in a client-only installation
 * `local_cluster/`: the node processes of `fastkv cluster up`
 * `docgen/`: generates the man page and the reference documentation
@@ -25,6 +26,7 @@ from typing import Any
 
 import click
 
+from fastkv.cli import umask
 from fastkv.support.extensions import DISABLING_VARIABLE
 from fastkv.version import __version__
 
@@ -141,6 +143,7 @@ def cli() -> None:
 
 def main() -> None:
     """Run the `fastkv` console script."""
+    umask.restrict()
     if sys.argv[1:2] == ["serve"]:
         os.environ.pop(DISABLING_VARIABLE, None)  # a node always uses the compiled codec
     # Imported only now, because importing the codec reads that variable.

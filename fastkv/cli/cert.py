@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from fastkv.cli import umask
 from fastkv.cli.options import NonEmptyPath, Quantity, config_option, json_option
 from fastkv.cli.output import exit_on_error, print_json
 from fastkv.cli.scope import Scope, shard_scope
@@ -78,6 +79,7 @@ def cert() -> None:
       fastkv cert node node-1 --host db1.example.com --host 10.0.0.1
       fastkv cert client alice
     """
+    umask.restore()     # certificates are public, and keys have their own mode
 
 
 @cert.command()

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from types import FrameType
 from typing import Protocol
 
+from fastkv.cli import umask
 from fastkv.cli.subprocesses import Variables, environment
 from fastkv.client import Client
 from fastkv.errors import FastKVError
@@ -89,7 +90,9 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: 
     group = _ProcessGroup()
     with _forward_signals(group.send_signal), _kill_if_orphaned() as register:
         # The child registers itself, because this process may be killed as soon as the command runs.
-        child = subprocess.Popen(command, env=environment(extra_env), process_group=0, preexec_fn=register)
+        child = subprocess.Popen(
+            command, env=environment(extra_env), umask=umask.inherited(), process_group=0, preexec_fn=register
+        )
         group.attach(child.pid)
         with _give_terminal_to(child.pid):
             terminating = False

@@ -9,6 +9,8 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from types import FrameType
 
+from fastkv.cli import umask
+
 MAX_VARIABLE_BYTES = 96_000
 """The largest value passed in a variable. Linux rejects a variable of 128 KiB, and base64 adds a third."""
 
@@ -59,7 +61,7 @@ def run(command: Sequence[str], extra_env: Variables, content: bytes) -> int:
     with tempfile.TemporaryFile() as file:
         file.write(content)
         file.seek(0)
-        child = subprocess.Popen(command, stdin=file, env=environment(extra_env))
+        child = subprocess.Popen(command, stdin=file, env=environment(extra_env), umask=umask.inherited())
     try:
         try:
             status = child.wait()

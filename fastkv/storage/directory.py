@@ -29,7 +29,7 @@ from types import TracebackType
 from typing import Self
 
 from fastkv.errors import DirectoryInUse, StorageError, WrongDirectory
-from fastkv.storage.file_permissions import check_readable
+from fastkv.storage.file_permissions import check_readable, make_private
 from fastkv.storage.format_versions import check_format_versions
 from fastkv.storage.fsync import NO_SPACE, sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, read_identity, write_identity
@@ -64,7 +64,7 @@ class DataDirectory:
 
     @classmethod
     def open(cls, path: Path, *, cluster: str, node_id: str) -> DataDirectory:
-        """Lock and open the directory, creating it if necessary.
+        """Lock and open the directory, creating it if necessary, and make it private.
 
         Raises DirectoryInUse if another process has locked it, WrongDirectory if it belongs to another node or cluster,
         NotReadable if this user cannot read part of it, and NewerVersion if a newer release wrote it. In these cases
@@ -82,6 +82,7 @@ class DataDirectory:
             directory._check_identity(cluster, node_id)
             _mkdir_durably(directory.wal_path)
             _mkdir_durably(directory.store_path)
+            make_private(path)
         except BaseException:
             directory.close()
             raise
@@ -175,7 +176,7 @@ def _sync_parents(path: Path) -> None:
 
 
 def _lock(path: Path) -> int:
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,19 +1,26 @@
-"""Checks that this process can read a data directory, before its content is examined.
+"""The permissions of a data directory: this process must be able to read it, and other users must not.
 
-An unreadable file looks corrupt, and an unlistable directory looks empty. A repair would then quarantine good data, and
-a start would create a new log next to the old one.
+The first is checked before the content is examined. An unreadable file looks corrupt, and an unlistable directory looks
+empty. A repair would then quarantine good data, and a start would create a new log next to the old one.
+
+New files are private because of the umask of the `fastkv` command; see `cli.umask`.
 """
 
 import errno
+import logging
 import os
 import pwd
+import stat
 from pathlib import Path
 
 from fastkv.errors import NotReadable
 
+log = logging.getLogger(__name__)
+
 DIRECTORIES = ("", "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
 DISK_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
 """Errors that indicate corruption. The code that reads the file reports them."""
+_SHARED = stat.S_IRWXG | stat.S_IRWXO
 
 
 def check_readable(path: Path) -> None:
@@ -40,6 +47,34 @@ def check_readable(path: Path) -> None:
 def _raise_unless_disk_error(path: Path, error: OSError) -> None:
     if error.errno not in DISK_ERRORS:
         raise NotReadable(f"cannot read {path}: {error.strerror}. {owner_hint(path)}") from None
+
+
+def make_private(path: Path) -> None:
+    """Remove the group's and others' permissions from a data directory and its contents.
+
+    Release 0.6 granted them, and so do `cp` and Kubernetes' fsGroup. The directory's parent, which may be the root of a
+    volume, is not changed.
+    """
+    # Only these links are followed: they may lead to other disks.
+    links = [link for name in ("wal", "store", "history") if (link := path / name).is_symlink()]
+    for root in (path, *links):
+        for directory, _, files in os.walk(root):
+            _restrict(directory)
+            for name in files:
+                if not os.path.islink(file := os.path.join(directory, name)):
+                    _restrict(file)
+
+
+def _restrict(path: str) -> None:
+    mode = 0
+    try:
+        mode = os.stat(path).st_mode
+        if mode & _SHARED:
+            os.chmod(path, stat.S_IMODE(mode) & ~_SHARED)
+    except OSError as error:
+        # Another user may own it, the file system may have no modes, or a quarantined file may be corrupt.
+        if stat.S_ISDIR(mode) and mode & stat.S_IROTH:
+            log.warning("every local user can read %s: cannot change its mode: %s", path, error.strerror)
 
 
 def owner_hint(path: Path) -> str:

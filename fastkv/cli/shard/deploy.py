@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from fastkv.cli import umask
 from fastkv.cli.installation import require_server
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.waiting import NotYet
@@ -99,7 +100,9 @@ class NewCluster:
         host = self._settings.nodes[node_id].raft.host
         variables = {"SHARD": self.name, "NODE": node_id, "HOST": host, "FLAGS": " ".join(flags)}
         with backup.open("rb") as file:
-            status = subprocess.call(command, shell=True, stdin=file, stdout=STDERR, env=os.environ | variables)
+            status = subprocess.call(
+                command, shell=True, stdin=file, stdout=STDERR, env=os.environ | variables, umask=umask.inherited()
+            )
         if status:
             raise RestoreRefused(
                 f"--deploy exited with status {status} for {node_id} of {self.name!r}; fix that, and repeat. If an "
