@@ -47,13 +47,13 @@ def test_one_container(engine: Engine, image: str, network: str, kv: str, tmp_pa
     script = re.sub(r"fastkv:\d\S*", image, script.replace("-v kv:", f"-v {kv}:"))
     script = script.replace("1:8081:", f"1:{http_port}:").replace("1:9001:", f"1:{raft_port}:")
     run, _, command = script.partition("docker exec kv ")
-    typed(engine, tmp_path, run)
+    password = typed(engine, tmp_path, f'{run}echo "$FASTKV_PASSWORD"').stdout.split()[-1]
     eventually(
         lambda: engine.run("docker", "exec", kv, *shlex.split(command), check=False).returncode == 0,
         within_s=WITHIN_S, what="the first user can write",
     )  # fmt: skip
     script = "\n".join(outside).replace("exec kv ", f"exec {kv} ").replace("localhost:8081", f"localhost:{http_port}")
-    assert '"value":"hello"' in typed(engine, tmp_path, script).stdout
+    assert '"value":"hello"' in typed(engine, tmp_path, script, FASTKV_PASSWORD=password).stdout
     said = engine.run("docker", "logs", kv)
     (example,) = SERVING.findall(said.stdout + said.stderr)
     assert "Leader" in engine.docker("exec", kv, "bash", "-c", example.replace("NAME", "admin"))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.compose import ROOT, WITHIN_S, composed
+from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S, composed
 from tests.deploy.conftest import skip_loudly
 from tests.deploy.engine import Engine, EngineUnavailable
 from tests.deploy.postgres_image import postgres_image
@@ -38,7 +38,9 @@ def test_what_is_written_is_in_each_node_s_table(engine: Engine, with_psycopg: s
     (query,) = re.findall(r"^#   docker compose (exec postgres psql .*)$", OVER.read_text(), re.MULTILINE)
     with (
         postgres_image(engine, tmp_path) as server,
-        composed(engine, with_psycopg, tmp_path, OVER, KVSTORE_DB_IMAGE=server) as project,
+        composed(
+            engine, with_psycopg, tmp_path, OVER, KVSTORE_DB_IMAGE=server, KVSTORE_DB_PASSWORD=PASSWORD
+        ) as project,
     ):
         first = project.nodes["node-1"]
         eventually(lambda: first.put("user:john", "John Doe")[0] == 200, within_s=WITHIN_S, what="a write")

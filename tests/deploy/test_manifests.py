@@ -80,6 +80,15 @@ def test_with_postgresql_each_node_finds_the_server() -> None:
         assert server["environment"]["POSTGRES_DB"] == storage.postgres.database
         assert server["environment"]["POSTGRES_USER"] == storage.postgres.user
         assert server["environment"]["POSTGRES_PASSWORD"] == service["environment"]["KV_DB_PASSWORD"]
+        assert storage.postgres.ssl_mode == "disable", "the server has no certificate"
+
+
+@pytest.mark.parametrize("file", sorted(ROOT.glob("docker-compose*.yml")), ids=lambda file: file.name)
+def test_no_password_has_a_known_value(file: Path) -> None:
+    for service in yaml.safe_load(file.read_text())["services"].values():
+        for name, value in service.get("environment", {}).items():
+            if name.endswith("PASSWORD"):
+                assert re.fullmatch(r"\$\{\w+:(-|\?[^}]+)\}", value), "it must be empty or required"
 
 
 def test_three_nodes_with_the_ports_that_are_promised() -> None:
