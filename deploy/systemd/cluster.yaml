@@ -25,4 +25,4 @@ tls:
   cert: /etc/fastkv/node.crt
   key: /etc/fastkv/node.key
 auth:
-  enabled: true                   # create the first user with `fastkv user init NAME` on one of the machines
+  enabled: true                   # create the first user with `fastkv user init NAME`, as root on one of the machines

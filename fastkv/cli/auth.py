@@ -40,7 +40,7 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Create the first user, NAME, with the admin role.
 
     Prompts for a password, or reads it from the first line of standard input. Until a user exists, the cluster accepts
-    only this command, and only from its own machines or from a client with a certificate.
+    only this command, and only from root or the node's user on a node's machine, or from a client with a certificate.
 
     \b
     Example:

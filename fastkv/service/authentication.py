@@ -37,7 +37,9 @@ log = logging.getLogger(__name__)
 AuthCallback = Callable[[Caller | None, str], None]
 """Receives (caller, "") on success, or (None, reason) on failure."""
 
-NO_USERS = "this cluster has no users yet: run `fastkv user init NAME` on one of its machines to create the first"
+NO_USERS = (
+    "this cluster has no users yet: run `fastkv user init NAME` on one of its machines, as root or as the node's user"
+)
 USERS_NOT_LOADED = "this node has not loaded the cluster's users yet; try again"
 BAD_PASSWORD = "invalid user name or password"
 BAD_TOKEN = "invalid or expired token"
@@ -213,16 +215,20 @@ class Authenticator:
         return caller
 
     def authenticate(
-        self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
-    ) -> None:
-        """Authenticate by credentials or, without any, by the name in the client certificate."""
+        self, credentials: str, certificate_name: str, on_result: AuthCallback, *,
+        is_operator: Callable[[], bool] = lambda: False,
+    ) -> None:  # fmt: skip
+        """Authenticate by credentials or, without any, by the name in the client certificate.
+
+        `is_operator` is slow, and is called only to decide whether the client may create the first user.
+        """
         if not self.enabled:
             on_result(UNRESTRICTED, "")
             return
         if not self.access.users:
             # The users may be in log entries that this node has not received or applied yet.
             guard = self._node.guard
-            allowed = (is_local or bool(certificate_name)) and not credentials and guard.has_replayed
+            allowed = not credentials and guard.has_replayed and (bool(certificate_name) or is_operator())
             reason = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else USERS_NOT_LOADED
             on_result(self._bootstrap_caller if allowed else None, "" if allowed else reason)
             return

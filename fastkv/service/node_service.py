@@ -148,8 +148,9 @@ class NodeService:
         return self.authenticator.access
 
     def authenticate(
-        self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
-    ) -> None:
+        self, credentials: str, certificate_name: str, on_result: AuthCallback, *,
+        is_operator: Callable[[], bool] = lambda: False,
+    ) -> None:  # fmt: skip
         """Authenticate by `credentials` (as in HTTP `Authorization`) or, without any, by the certificate's name.
 
         On failure, `on_result(caller, reason)` receives None and the reason. It may be called before this returns.
@@ -164,7 +165,7 @@ class NodeService:
                 elif authenticator.access is access and not is_login(credentials):
                     on_result(caller, reason)
                 else:
-                    authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+                    authenticator.authenticate(credentials, certificate_name, on_result, is_operator=is_operator)
 
             known = caller is not None and bool(caller.name or not authenticator.enabled)
             if known or reason in RETRYABLE_FAILURES or not (credentials or certificate_name):
@@ -174,7 +175,7 @@ class NodeService:
             else:
                 on_result(caller, reason and USERS_NOT_LOADED)
 
-        authenticator.authenticate(credentials, certificate_name, checked, is_local=is_local)
+        authenticator.authenticate(credentials, certificate_name, checked, is_operator=is_operator)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 

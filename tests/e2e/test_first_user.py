@@ -1,12 +1,19 @@
 """What the log of a node that asks who its clients are says of signing in, and how it gets its first user."""
 
+import os
 import re
+import urllib.error
+import urllib.request
 from pathlib import Path
 
 import pytest
+import redis
 
+import fastkv
+from fastkv.errors import Unauthenticated
 from tests.e2e.shell import ACTIVATE, Shell
 from tests.framework.cluster import Cluster, Node, eventually
+from tests.net.users import OTHER, as_user
 
 pytestmark = pytest.mark.e2e
 
@@ -59,3 +66,27 @@ def test_a_file_that_names_no_user_is_reported_once(tmp_path: Path, content: str
         wait_for(node, said)
         assert node.stop() == 0
         assert node.log_text().count(said) == 1
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="changing the user needs root")
+def test_another_local_user_cannot_become_the_administrator(tmp_path: Path) -> None:
+    """As under systemd, between the first start and `fastkv user init`."""
+    with Cluster(tmp_path, 1, etcd=True, extra="auth: {enabled: true}") as cluster:
+        (node,) = cluster
+        node.start()
+        wait_for(node, NO_USERS)
+        first = {"set": "user", "name": "other", "password": "a long password", "roles": ["admin"]}
+        with as_user(OTHER):
+            assert node.request("POST", "/cluster/access", first)[0] == 401
+            with fastkv.Client(node.endpoint) as kv, pytest.raises(Unauthenticated, match="as root"):
+                kv.admin({"do": "rules", **first})
+            with redis.Redis("127.0.0.1", node.raft_port) as client, pytest.raises(redis.AuthenticationError):
+                client.acl_setuser("other", enabled=True, passwords="+a long password", commands=["+@all"])
+            gateway = urllib.request.Request(f"{node.etcd_url}/v3/auth/user/add", b'{"name":"root","password":"p"}')
+            with pytest.raises(urllib.error.HTTPError) as refused:
+                urllib.request.urlopen(gateway, timeout=60)
+            with refused.value as response:
+                assert b"user name is empty" in response.read()
+        assert node.request("POST", "/cluster/access", first | {"name": "alice"})[0] == 200
+        with fastkv.connect(node.endpoint, user="alice", password=first["password"], timeout=60) as kv:
+            assert list(kv.admin({"do": "access"})["users"]) == ["alice"]

@@ -17,7 +17,7 @@ from tests.server.users import PASSWORD, known_users, made
 
 
 async def ask(
-    of: Authenticator, credentials: str = "", certificate_name: str = "", **more: bool
+    of: Authenticator, credentials: str = "", certificate_name: str = "", **more
 ) -> tuple[Caller | None, str]:
     heard: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
     of.authenticate(credentials, certificate_name, lambda caller, why: heard.set_result((caller, why)), **more)
@@ -165,11 +165,11 @@ def test_a_password_that_is_set_during_a_check_decides_it(new: str, reason: str)
     asyncio.run(scenario())
 
 
-def test_a_cluster_without_users_takes_the_first_from_its_own_machine() -> None:
+def test_a_cluster_without_users_takes_the_first_from_its_operator() -> None:
     async def scenario() -> None:
         users = made(AuthDocument())
         assert (await ask(users))[0] is None
-        founder, _ = await ask(users, is_local=True)
+        founder, _ = await ask(users, is_operator=lambda: True)
         assert founder is not None
         assert founder.has_permission("users")
         assert not founder.has_permission("members")

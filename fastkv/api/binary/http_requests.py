@@ -100,7 +100,6 @@ class _Exchange:
     """The `HttpConnection` of one forwarded request, which turns its output into frames."""
 
     network = ""
-    is_local = False
     is_pipelining = False
     probes_only = False
 

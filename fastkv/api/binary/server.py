@@ -29,7 +29,7 @@ from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.certificates import common_name, is_any_node
 from fastkv.net.listener import Listener, listen, pending_limit
-from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.peer_address import is_operator, network_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
@@ -264,11 +264,11 @@ class BinaryServer:
                 else:
                     self._accept_client(connection, request_id, hello, version, caller)
 
-            is_local = is_local_client(connection.get_extra_info)
+            operator = partial(is_operator, connection.get_extra_info)
             credentials = hello.credentials.decode(errors="replace")
             if credentials.startswith(VOUCHED) and self._is_other_shard(connection):
                 credentials, certificate_name = "", credentials.removeprefix(VOUCHED)
-            self._service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+            self._service.authenticate(credentials, certificate_name, on_result, is_operator=operator)
 
     def _is_other_shard(self, connection: BinaryConnection) -> bool:
         """Return whether the other side has the certificate of a node of another shard."""

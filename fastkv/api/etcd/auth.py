@@ -11,7 +11,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.net.certificates import common_name
-from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.peer_address import is_operator, network_of
 from fastkv.service import logins
 from fastkv.service.authentication import RETRYABLE_FAILURES, AuthCallback
 from fastkv.service.node_service import NodeService
@@ -92,7 +92,7 @@ def identify(
     text, certificate = (token or b"").decode("latin-1"), get_extra_info("peercert")
     credentials = f"Bearer {text}" if text and " " not in text else text
     name = common_name(certificate) if certificate else ""
-    service.authenticate(credentials, name, on_result, is_local=is_local_client(get_extra_info))
+    service.authenticate(credentials, name, on_result, is_operator=lambda: is_operator(get_extra_info))
 
 
 def handlers(context: Context) -> dict[str, Handler]:

@@ -7,6 +7,7 @@ from fastkv._core.frontend.denials import admin_denied
 from fastkv.api.http.rate_limits import within_limits
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
+from fastkv.net.peer_address import is_operator
 from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import Caller
 
@@ -47,7 +48,8 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
         raise HttpError(401, "UNAUTHENTICATED", "client certificate required")
     credentials = request.headers.get(b"authorization", b"").decode("latin-1")
     request.is_barrier = True       # its shard is unknown until the password is checked
-    context.service.authenticate(credentials, certificate_name, on_result, is_local=request.connection.is_local)
+    operator = partial(is_operator, request.connection.get_extra_info)
+    context.service.authenticate(credentials, certificate_name, on_result, is_operator=operator)
 
 
 def require_permission(path: bytes, caller: Caller) -> None:

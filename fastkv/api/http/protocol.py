@@ -21,7 +21,7 @@ from fastkv.api.http.responses import CONTINUE
 from fastkv.api.receive_budget import LARGE_BYTES, ReceiveBudget, Reservation
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
-from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.peer_address import network_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.slices import QueuedCalls
 
@@ -93,8 +93,6 @@ class HttpProtocol(asyncio.Protocol):
         """The identity in the client certificate."""
         self.network = ""
         """The client's address or subnet; see `net.peer_address`."""
-        self.is_local = False
-        """Whether the client is on this machine."""
         self.is_pipelining = False
         """Whether the client has sent its latest requests without waiting for each response."""
         self._transport: asyncio.Transport | None = None
@@ -128,7 +126,6 @@ class HttpProtocol(asyncio.Protocol):
         if certificate := transport.get_extra_info("peercert"):
             self.caller = Caller(common_name(certificate))
         self.network = network_of(transport.get_extra_info)
-        self.is_local = is_local_client(transport.get_extra_info)
         self._transport.set_write_buffer_limits(high=OUTPUT_HIGH_BYTES, low=OUTPUT_LOW_BYTES)
         self.server.register(self)
 

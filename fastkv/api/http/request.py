@@ -122,10 +122,6 @@ class HttpConnection(Protocol):
         """The client's address or subnet; see `net.peer_address`."""
 
     @property
-    def is_local(self) -> bool:
-        """Whether the client is on this machine."""
-
-    @property
     def is_pipelining(self) -> bool:
         """Whether the client has sent its latest requests without waiting for each response."""
 

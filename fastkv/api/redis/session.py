@@ -37,7 +37,7 @@ from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.model.capabilities import Capabilities
 from fastkv.net.certificates import common_name
-from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.peer_address import is_operator, network_of
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.node_service import NodeService
@@ -408,7 +408,7 @@ class Session:
     def identify(self, credentials: str, on_result: AuthCallback) -> None:
         """Pass `on_result` the caller named by `credentials` (as in HTTP `Authorization`) or by the certificate."""
         certificate_name = common_name(self.certificate) if self.certificate else ""
-        is_local = is_local_client(self.connection.get_extra_info)
+        operator = partial(is_operator, self.connection.get_extra_info)
 
         def on_identified(caller: Caller | None, reason: str) -> None:
             if certificate_name and caller is not None and caller.grants is not None and not caller.name:
@@ -416,7 +416,7 @@ class Session:
                 caller, reason = None, USERS_NOT_LOADED
             on_result(caller, reason)
 
-        self.service.authenticate(credentials, certificate_name, on_identified, is_local=is_local)
+        self.service.authenticate(credentials, certificate_name, on_identified, is_operator=operator)
 
     async def authenticate(self, credentials: str = "", *, is_voluntary: bool = False) -> str:
         """Switch to the caller that `identify` finds and return "". On failure, keep the caller and return the reason.
