@@ -71,6 +71,7 @@ PASSWORD = "KV_DB_PASSWORD"
 SERVER_VARIABLES = {
     "KV_REDIS_POP_RECOVERY": "redis_pop_recovery",
     "KV_REDIS_TIMEOUT": "redis_timeout_s",
+    "KV_ALLOWED_HOSTS": "allowed_hosts",
     "KV_ADVERTISE_HOST": "advertise_host",
     "KV_BINARY_ADVERTISE_ADDRESS": "binary_advertise_address",
     "KV_HTTP_ADVERTISE_ADDRESS": "http_advertise_address",
@@ -207,7 +208,7 @@ def _section(element: Element, origins: Origins) -> Any:
 def _value(element: Element, rule: Rule, origins: Origins) -> Any:
     if element.is_empty:
         raise element.error(f"the value is missing: must be {rule.allowed}")
-    text = element.text()
+    text = element.joined_text() if element.path == "server.allowed_hosts" else element.text()
     section, _, key = element.path.rpartition(".")
     if (section == "storage.postgres" or key == "engine") and not rule.secret and may_contain_password(key, text):
         raise element.error(CONNECTION_STRING_ERROR)

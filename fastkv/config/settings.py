@@ -125,6 +125,14 @@ def _read_advertised_host(text: str) -> str:
     return host
 
 
+def _read_allowed_hosts(text: str) -> str:
+    """Return the names in lower case, separated by commas."""
+    names = [name.removesuffix(".") for name in clean_text(text).lower().replace(",", " ").split()]
+    if not all(re.fullmatch(r"\*|(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*", name) for name in names):
+        raise ValueError("is not a valid list of host names; use names without a port, as in kv.example.com,*.internal")
+    return ",".join(names)
+
+
 def _read_advertised_address(text: str) -> str:
     text = clean_text(text)
     address = parse_host_port(text)
@@ -165,6 +173,15 @@ class ServerSettings:
     )
     http_advertise_address: str = setting(
         AUTO, Rule(str, "The `HOST:PORT` in HTTP redirects to this node.", read=_read_advertised_address)
+    )
+    allowed_hosts: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "Further [host names](security.md#host-names) that HTTP accepts without TLS and authentication, separated "
+            "by commas. `*.example.com` matches subdomains, and `*` any name.",
+            read=_read_allowed_hosts,
+        ),
     )
     redis_port: int = integer(
         0, "port", 0, 65_535, "An additional port for Redis clients. The binary protocol port also serves them."

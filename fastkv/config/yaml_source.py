@@ -79,6 +79,11 @@ class Element:
         except UnicodeError:
             raise self.error("contains an unpaired surrogate: a \\u escape without its second half") from None
 
+    def joined_text(self) -> str:
+        """Return the scalar value, or the items of a list separated by commas."""
+        nodes = self._node.value if isinstance(self._node, yaml.SequenceNode) else [self._node]
+        return ",".join(Element(node, self.file, self.path, self.line).text() for node in nodes)
+
     def content(self) -> Any:
         """Return the subtree as dictionaries, lists and strings."""
         if self.is_mapping:

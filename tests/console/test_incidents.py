@@ -59,7 +59,7 @@ def test_it_opens_and_kills_clients_when_all_connections_are_taken(page, tmp_pat
     settings = {**WRITES, "limits": {"connections": 8}}
     with running_cluster(tmp_path, 1, settings=settings) as (node,), ExitStack() as leaked:
         node.put("greeting", "hello")
-        for port, request in (node.http_port, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"), (node.raft_port, b"PING\r\n"):
+        for port, request in (node.http_port, b"GET / HTTP/1.1\r\nHost: [::1]\r\n\r\n"), (node.raft_port, b"PING\r\n"):
             for _ in range(9):
                 connection = leaked.enter_context(socket.create_connection((node.host, port)))
                 connection.sendall(request)

@@ -141,7 +141,7 @@ def test_thousands_of_watches_on_a_json_stream(cluster):
 @pytest.mark.alone
 def test_thousands_of_http_watchers(limited):
     with same_term(limited) as leader:
-        with many_clients(leader.http_port, b"GET /watch?key=k HTTP/1.1\r\nHost: x\r\n\r\n", b"id: ") as watchers:
+        with many_clients(leader.http_port, b"GET /watch?key=k HTTP/1.1\r\nHost: [::1]\r\n\r\n", b"id: ") as watchers:
             for number in range(5):
                 leader.put("k", f"value {number}")
             for watcher in watchers:

@@ -111,7 +111,7 @@ def test_clients_that_stop_sending_block_no_others(tmp_path):
     with running_cluster(tmp_path, 1, settings=SETTINGS) as (node,), ExitStack() as stack:
         beginnings = {
             node.raft_port: b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n",
-            node.http_port: b"PUT /kv/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n",
+            node.http_port: b"PUT /kv/k HTTP/1.1\r\nHost: [::1]\r\nContent-Length: %d\r\n\r\n",
         }
         for port, beginning in 2 * list(beginnings.items()):
             stalled = stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_S))

@@ -219,7 +219,7 @@ def test_without_a_majority_there_is_no_leader_and_writes_fail(cluster: Cluster)
         assert requests(shown, "put", code) == requests(before, "put", code) + 1
         assert (shown["server_has_leader"], shown["server_is_leader"], shown["raft_proposals_pending"]) == (0, 0, 0)
         with socket.create_connection(("127.0.0.1", alone.http_port), timeout=WITHIN_S) as client:
-            client.sendall(b"PUT /kv/kept HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 1\r\n\r\nv")
+            client.sendall(b"PUT /kv/kept HTTP/1.1\r\nHost: [::1]\r\nConnection: close\r\nContent-Length: 1\r\n\r\nv")
             until(alone, lambda now: now["raft_proposals_pending"] == 1, "the write to wait for a leader")
             pause.close()
             assert client.recv(64).startswith(b"HTTP/1.1 201 ")

@@ -78,14 +78,14 @@ class Probed(Cluster):
         connection.sendall(then)
 
     def http(self, target: bytes, count: int = 1) -> None:
-        self.send(self.node.http_port, b"GET %b HTTP/1.1\r\nHost: test\r\n\r\n" % target * count)
+        self.send(self.node.http_port, b"GET %b HTTP/1.1\r\nHost: [::1]\r\n\r\n" % target * count)
 
     def gateway(self, route: bytes, body: bytes) -> None:
-        head = b"POST /v3/%b HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n" % (route, len(body))
+        head = b"POST /v3/%b HTTP/1.1\r\nHost: [::1]\r\nContent-Length: %d\r\n\r\n" % (route, len(body))
         self.send(self.etcd_port, head + body)
 
     def websocket(self, frames: bytes) -> None:
-        head = b"GET /v3/watch HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+        head = b"GET /v3/watch HTTP/1.1\r\nHost: [::1]\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
         head += b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %b\r\n\r\n" % b64encode(bytes(16))
         connection = self.send(self.etcd_port, head)
         assert connection.recv(1000).startswith(b"HTTP/1.1 101")

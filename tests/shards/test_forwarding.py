@@ -53,7 +53,7 @@ def connection_to(node):
 
 
 def encode(line, *headers, body="", login=ADMIN):
-    lines = [line, "Host: x", *map(": ".join, login.headers.items()), f"Content-Length: {len(body)}", *headers]
+    lines = [line, "Host: [::1]", *map(": ".join, login.headers.items()), f"Content-Length: {len(body)}", *headers]
     return "\r\n".join([*lines, "", body]).encode()
 
 

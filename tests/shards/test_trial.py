@@ -54,7 +54,7 @@ def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
     second.request("GET", "/tree")
     second.request("DELETE", "/kv?prefix=session:")
     with socket.create_connection((HOST, third.http_port), TIMEOUT_S) as watching:
-        watching.sendall(b"GET /watch?prefix=flags/ HTTP/1.1\r\nHost: x\r\n\r\n")
+        watching.sendall(b"GET /watch?prefix=flags/ HTTP/1.1\r\nHost: [::1]\r\n\r\n")
         assert b" 200 " in watching.recv(100)
     with binary_client(third) as kv, kv.watch(prefix="flags/"):
         assert len(list(kv.scan("user:"))) == len(list(kv.scan("user:", revision=revision))) + 1

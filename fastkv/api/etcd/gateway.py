@@ -103,6 +103,7 @@ class Gateway(HttpServer):
             return
         if request.connection.probes_only:
             raise HttpError(400, "INVALID_REQUEST", "this port requires TLS: use https://")
+        self._context.hosts.check(request.headers.get(b"host", b""), request.connection.get_extra_info)
         if request.path == b"/metrics":
             _require_method(request, b"GET", b"HEAD")
             self._serve_metrics(request)

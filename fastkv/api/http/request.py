@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote
 
 from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv.api.http.allowed_hosts import AllowedHosts
 from fastkv.api.http.parser import RequestParsed
 from fastkv.api.http.responses import (
     EVENTS,
@@ -53,6 +54,7 @@ class Context(NamedTuple):
 
     service: NodeService
     limits: Limits
+    hosts: AllowedHosts
     run_command: RunCommand | None = None
 
 

@@ -181,6 +181,9 @@ def handle(context: Context, request: Request) -> None:
             request.path = request.path.rstrip(b"/")        # before the checks of permissions, which go by the path
         if request.connection.probes_only and request.path not in PROBES:
             raise HttpError(400, "INVALID_REQUEST", "this port requires TLS: use https://")
+        host = request.headers.get(b"host", b"")
+        if host not in context.hosts.known and request.path not in PROBES:
+            context.hosts.check(host, request.connection.get_extra_info)
         route = _find(request.path)
         if route is None:
             raise HttpError(404, "NOT_FOUND", "route not found; GET / lists all routes")

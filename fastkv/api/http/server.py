@@ -6,6 +6,7 @@ from email.utils import formatdate
 
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import console
+from fastkv.api.http.allowed_hosts import AllowedHosts
 from fastkv.api.http.auth import CONSOLE_HEADER
 from fastkv.api.http.forwarding import reroute
 from fastkv.api.http.parser import BodyBudget
@@ -66,7 +67,7 @@ class HttpServer:
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""
         self.date_line = _date_line()
         """The Date header line, refreshed every tick."""
-        self._context = Context(service, limits, run_command)
+        self._context = Context(service, limits, AllowedHosts(service), run_command)
         self._encryption = encryption
         self._server: Listener | None = None
         self._timer: asyncio.TimerHandle | None = None

@@ -36,7 +36,7 @@ def open_stream(url, route, *messages, token=""):
     """Yield a function that returns the next HTTP chunk as JSON, or None after the last one."""
     address, body = urlsplit(url), "\n".join(map(json.dumps, messages)).encode()
     with socket.create_connection((address.hostname, address.port), TIMEOUT_S) as sock, sock.makefile("rb") as file:
-        head = b"POST /v3/%b HTTP/1.1\r\nHost: x\r\nAuthorization: %b\r\n" % (route, token.encode())
+        head = b"POST /v3/%b HTTP/1.1\r\nHost: [::1]\r\nAuthorization: %b\r\n" % (route, token.encode())
         sock.sendall(head + b"Content-Length: %d\r\n\r\n" % len(body) + body)
         assert file.readline().startswith(b"HTTP/1.1 200")
         while file.readline().strip():

@@ -40,7 +40,7 @@ class RawClient:
     def start(self, method, data=b"", headers=(), *, end=True):
         """Start a call with the bytes of its body, and return its stream ID."""
         stream = self.h2.get_next_available_stream_id()
-        pseudo = {":method": "POST", ":scheme": "http", ":authority": "test", ":path": METHODS[method].path}
+        pseudo = {":method": "POST", ":scheme": "http", ":authority": "[::1]", ":path": METHODS[method].path}
         self.h2.send_headers(stream, list({**pseudo, "content-type": "application/grpc", **dict(headers)}.items()))
         for at in range(0, len(data), 16384):
             self.h2.send_data(stream, data[at : at + 16384])

@@ -26,7 +26,7 @@ from tests.framework.security import add_user, change, running_secure_cluster
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 HANDSHAKE = {
-    "Host": "x", "Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Version": "13",
+    "Host": "[::1]", "Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Version": "13",
     "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
 }  # fmt: skip
 
@@ -136,7 +136,7 @@ def test_responses_equal_those_of_etcd(url, real_etcd_url):
     ("options", "status"),
     [
         ({}, 101),
-        ({"Origin": "http://x"}, 101),
+        ({"Origin": "http://[::1]"}, 101),
         ({"Origin": "http://127.0.0.2"}, 403),
         ({"Sec-WebSocket-Version": "8"}, 400),
         ({"Sec-WebSocket-Key": "abc"}, 400),

@@ -110,12 +110,12 @@ def split_responses(data: bytes) -> list[tuple[int, bytes]]:
 
 
 def get(path: str, *headers: str, version: str = "1.1") -> bytes:
-    lines = [f"GET {path} HTTP/{version}", "Host: x", *headers, "", ""]
+    lines = [f"GET {path} HTTP/{version}", "Host: [::1]", *headers, "", ""]
     return "\r\n".join(lines).encode()
 
 
 def put(path: str, body: bytes, *headers: str) -> bytes:
-    lines = [f"PUT {path} HTTP/1.1", "Host: x", f"Content-Length: {len(body)}", *headers, "", ""]
+    lines = [f"PUT {path} HTTP/1.1", "Host: [::1]", f"Content-Length: {len(body)}", *headers, "", ""]
     return "\r\n".join(lines).encode() + body
 
 

@@ -137,7 +137,7 @@ def test_head(api: HttpApi, path: str) -> None:
 @pytest.mark.parametrize("path", ["/nowhere", "/KV/a", "/kv2", "/cluster", "/cluster/", "//", "*", "/health/x"])
 @pytest.mark.parametrize("method", ["GET", "PUT", "OPTIONS"])
 def test_no_such_route(api: HttpApi, path: str, method: str) -> None:
-    received = api.raw(f"{method} {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+    received = api.raw(f"{method} {path} HTTP/1.1\r\nHost: [::1]\r\n\r\n".encode())
     if path == "*" and method != "OPTIONS":
         assert received.split()[1] in (b"400", b"404")
     else:

@@ -185,7 +185,7 @@ def test_nothing_of_a_request_reaches_a_header(api: HttpApi) -> None:
 
 def test_expect_100_continue(api: HttpApi) -> None:
     with api.connect() as connection:
-        connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
+        connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: [::1]\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
         assert read_response(connection)[0] == b"HTTP/1.1 100 Continue"
         connection.sendall(b"hello")
         assert read_response(connection)[0].startswith(b"HTTP/1.1 201 ")
@@ -207,7 +207,7 @@ def test_a_continue_waits_for_the_answers_before_it(api: HttpApi) -> None:
 def test_an_oversized_body_gets_no_continue(make_api: MakeApi) -> None:
     api = make_api(limits={"http_body_bytes": 1024, "value_bytes": 1024})
     with api.connect() as connection:
-        connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1025\r\nExpect: 100-continue\r\n\r\n")
+        connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: [::1]\r\nContent-Length: 1025\r\nExpect: 100-continue\r\n\r\n")
         top, body = read_response(connection)
         assert top.startswith(b"HTTP/1.1 413 ")
         assert b"Connection: close" in top
@@ -238,7 +238,7 @@ def test_an_answer_is_read_even_while_the_client_still_sends(make_api: MakeApi) 
     api = make_api(limits={"http_body_bytes": 1024, "value_bytes": 1024})
     for top in (b"Content-Length: 30000000", b"Transfer-Encoding: chunked"):
         with api.connect() as connection:
-            connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\n" + top + b"\r\n\r\n")
+            connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: [::1]\r\n" + top + b"\r\n\r\n")
             for _ in range(300):
                 connection.sendall(b"2710\r\n" + b"v" * 10_000 + b"\r\n")
             connection.shutdown(socket.SHUT_WR)
@@ -259,7 +259,7 @@ def test_the_size_of_headers_is_a_setting(make_api: MakeApi) -> None:
 def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi) -> None:
     api = make_api(limits={"http_body_bytes": 2000, "value_bytes": 2000})
     api.server.body_budget.limit_bytes = 3000
-    unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
+    unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: [::1]\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
     with api.connect() as first, api.connect() as second:
         first.sendall(unfinished)
         api.until(lambda: api.server.body_budget.used_bytes == 1999)
@@ -297,7 +297,7 @@ def test_connections_are_bounded(make_api: MakeApi) -> None:
     open_ones = [api.connect() for _ in range(8)]
     api.until(lambda: len(api.server.connections) == 8)
     with api.connect() as refused:
-        refused.sendall(b"GET /kv/k HTTP/1.1\r\nHost: test\r\n\r\n")
+        refused.sendall(b"GET /kv/k HTTP/1.1\r\nHost: [::1]\r\n\r\n")
         ((status, body),) = split_responses(receive_all(refused))
     assert status == 429
     assert b'"code":"OVERLOADED"' in body

@@ -148,7 +148,7 @@ def test_the_largest_value_is_stored_in_every_form(api: HttpApi) -> None:
 
 def test_a_larger_raw_value_is_rejected_before_its_body_is_sent(api: HttpApi) -> None:
     with api.connect() as connection:
-        connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % (VALUE_BYTES + 1))
+        connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: [::1]\r\nContent-Length: %d\r\n\r\n" % (VALUE_BYTES + 1))
         ((status, body),) = split_responses(receive_all(connection))
     assert status == 413
     assert b"limits.value_bytes" in body

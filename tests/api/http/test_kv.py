@@ -74,7 +74,7 @@ def test_any_value_survives(api: HttpApi, value: bytes) -> None:
         ("/kv/a%25", b"a%"),
         ("/kv/a?", b"a"),
         ("/kv/a%3Fb", b"a?b"),
-        ("http://example.org/kv/a", b"a"),
+        ("http://localhost/kv/a", b"a"),
         ("HTTPS://example.org/kv/a?consistency=lease", b"a"),
     ],
 )

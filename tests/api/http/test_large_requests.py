@@ -68,7 +68,7 @@ def test_a_late_mistake_is_reported_with_its_location(api: HttpApi) -> None:
 
 def test_a_pipelined_write_does_not_overtake_a_large_transaction(api: HttpApi) -> None:
     body = puts(3000).encode()
-    txn = b"POST /txn HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+    txn = b"POST /txn HTTP/1.1\r\nHost: [::1]\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
     first, second = split_responses(api.raw(txn + put("/kv/big/0", b"later")))
     assert json.loads(first[1])["revision"] < json.loads(second[1])["revision"]
 

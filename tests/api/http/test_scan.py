@@ -231,9 +231,9 @@ def test_a_stream_takes_the_same_parameters(api: HttpApi) -> None:
 
 def test_a_stream_keeps_its_place_in_a_pipeline(api: HttpApi) -> None:
     names = fill(api, 600)
-    one = b"GET /kv HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n"
+    one = b"GET /kv HTTP/1.1\r\nHost: [::1]\r\nAccept: application/x-ndjson\r\n\r\n"
     received = api.raw(
-        b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n" + one + one + b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"
+        b"GET /livez HTTP/1.1\r\nHost: [::1]\r\n\r\n" + one + one + b"GET /livez HTTP/1.1\r\nHost: [::1]\r\n\r\n"
     )
     heads = [part for part in received.split(b"HTTP/1.1 ") if part]
     assert [b"chunked" in part for part in heads] == [False, True, True, False]
@@ -269,7 +269,8 @@ def test_a_stream_that_breaks_has_no_proper_end(api: HttpApi) -> None:
 def test_a_stream_waits_for_a_client_that_does_not_read(api: HttpApi) -> None:
     fill(api, 4000, b"v" * 4000)
     with api.connect() as connection:
-        connection.sendall(b"GET /kv HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAccept: application/x-ndjson\r\n\r\n")
+        head = b"GET /kv HTTP/1.1\r\nHost: [::1]\r\nConnection: close\r\n"
+        connection.sendall(head + b"Accept: application/x-ndjson\r\n\r\n")
         api.until(lambda: any(one.state.name == "STALLED" for one in api.server.connections))
         assert api.request("GET", "/kv").status == 200
         assert api.call(lambda: max(one.buffered_bytes for one in api.server.connections)) < 3 << 20

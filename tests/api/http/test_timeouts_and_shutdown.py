@@ -39,7 +39,7 @@ def test_an_idle_connection_is_closed(api: HttpApi) -> None:
 
 @pytest.mark.parametrize(
     "start",
-    [b"GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: 1", put("/kv/a", b"v" * 9000)[:-8950], get("/livez") + b"PUT /"],
+    [b"GET /kv/a HTTP/1.1\r\nHost: [::1]\r\nX-Slow: 1", put("/kv/a", b"v" * 9000)[:-8950], get("/livez") + b"PUT /"],
 )
 def test_a_request_that_trickles_is_answered_408(api: HttpApi, start: bytes) -> None:
     with api.connect() as connection:
