@@ -4,10 +4,10 @@
 |---|---|
 | (start, end, db) | The keys in [start, end) of that database. An empty end is unbounded |
 | (start, end) | The same in database 0, except that the range of all keys covers every database |
-| (start, end, EVERY_DB) | Those keys in every database, and no channel |
+| (start, end, EVERY_DB) | Those keys in every database |
 | (start, end, PRIVATE_DB) | Pub/sub channels. No request can name the keys of that database |
 
-The keys of database 0 also grant the channels of the same names.
+No range of keys grants a channel.
 """
 
 cimport cython
@@ -17,7 +17,7 @@ from libc.stdint cimport uint8_t
 from fastkv._core.codes cimport PRIVATE_DB
 from fastkv._core.internal_key cimport Key, KeyBuffer, compare_keys, db_of, to_internal, to_internal_end, to_user
 
-from fastkv._core.internal_key import internal_key, internal_range
+from fastkv._core.internal_key import db0_range, internal_key, internal_range
 
 EVERY_DB = -1
 MAX_INLINE_RANGES = 64
@@ -105,19 +105,31 @@ cdef class KeySet:
             elif db or start or end:
                 internal.append(internal_range(db[0] if db else 0, start, end))
             else:
-                internal.append(UNBOUNDED)
+                internal.append((b"", FIRST_CHANNEL))
         self.store(merge_ranges(internal), merge_ranges(every_db))
 
     def __dealloc__(self):
         PyMem_Free(self.internal.items)
         PyMem_Free(self.in_every_db.items)
 
+    def with_implied_channels(self):
+        """Return the set with the channels that are named like its keys of database 0, as up to protocol version 11."""
+        cdef KeySet result = KeySet.__new__(KeySet)
+        cdef list ranges = list(self.internal_ranges)
+        for start, end in self.internal_ranges:
+            if (keys := db0_range(start, end)) is not None:
+                ranges.append(internal_range(PRIVATE_DB, keys[0], keys[1]))
+        result.store(merge_ranges(ranges), self.every_db_ranges)
+        result.fits_inline = self.fits_inline       # a request has the form that an older node gives it
+        return result
+
     cdef int store(self, list internal_ranges, list every_db_ranges) except -1:
         self.internal_ranges = internal_ranges
         self.every_db_ranges = every_db_ranges
         point_to(&self.internal, internal_ranges)
         point_to(&self.in_every_db, every_db_ranges)
-        self.is_everything = internal_ranges == [UNBOUNDED] or every_db_ranges == [UNBOUNDED]
+        self.is_everything = every_db_ranges == [UNBOUNDED] or contains_range(
+            &self.internal, Key(<const uint8_t*>b"", 0), Key(<const uint8_t*><char*>FIRST_CHANNEL, len(FIRST_CHANNEL)))
         self.has_keys = bool(every_db_ranges) or (bool(internal_ranges) and internal_ranges[0][0] < FIRST_CHANNEL)
         self.fits_inline = not every_db_ranges and len(internal_ranges) <= MAX_INLINE_RANGES
         return 0
@@ -139,5 +151,4 @@ cdef class KeySet:
         return db != PRIVATE_DB and contains_range(&self.in_every_db, start, end)
 
     cdef bint has_channels(self, Key start, Key end) noexcept nogil:
-        return (contains_range_of_db(&self.internal, 0, start, end)
-                or contains_range_of_db(&self.internal, PRIVATE_DB, start, end))
+        return contains_range_of_db(&self.internal, PRIVATE_DB, start, end)

@@ -186,7 +186,7 @@ def set_role(
 ) -> None:
     """Create or replace a role.
 
-    The built-in role `admin` has every permission.
+    Keys grant no channels. The built-in role `admin` has every permission.
 
     \b
     Example:
@@ -356,10 +356,14 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
 
 
 def _format_keys(granted: dict[str, Any]) -> str:
-    if "channels" in granted:
-        return f"{granted['channels']} (channels)"
-    keys = granted["keys"] if "keys" in granted else f"[{granted['start']!r}, {granted['end']!r})"
+    if (channels := granted.get("channels")) is not None:
+        return f"{channels if isinstance(channels, str) else _format_bounds(channels)} (channels)"
+    keys = granted["keys"] if "keys" in granted else _format_bounds(granted)
     return f"{keys} (db {granted.get('db', 0)})"
+
+
+def _format_bounds(bounds: dict[str, Any]) -> str:
+    return f"[{bounds['start']!r}, {bounds['end']!r})"
 
 
 def _format_expiry(unix_ms: int | None) -> str:

@@ -17,6 +17,7 @@ from fastkv.cli.local_cluster.plan import (
     check_members,
     check_ports,
     check_postgres,
+    check_secured,
     clean,
     clean_postgres,
     create_credentials,
@@ -166,6 +167,7 @@ def up(
             for removed in (*clean_postgres(plan), *clean(plan)):
                 if not as_json:
                     _announce(f"removed {removed}")
+        check_secured(plan)
         check_members(plan)
         create_credentials(plan)
         if cause := check_postgres(plan):

@@ -118,7 +118,7 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
         return
     name_width, value_width = max(map(len, settings)), max(len(str(value)) for value in settings.values())
     for name, value in settings.items():
-        shown = str(value).lower() if isinstance(value, bool) else str(value)
+        shown = "unset" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
         click.echo(f"{name:<{name_width}}  {shown:<{value_width}}  {sources[name]}")
     click.echo()
     click.echo(f"{node_config.node_id} of cluster {node_config.cluster.name}: {first or node_config.data_dir}")

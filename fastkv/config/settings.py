@@ -638,9 +638,13 @@ class TlsSettings:
 class AuthSettings:
     """Client authentication."""
 
-    enabled: bool = setting(
-        False,
-        Rule(bool, "Whether clients must authenticate and are limited to what their [roles](security.md) allow."),
+    enabled: bool | None = setting(
+        None,
+        Rule(
+            bool,
+            "Whether clients must authenticate and are limited to what their [roles](security.md) allow. Unset: only "
+            "if the data [was served with authentication](security.md#turn-authentication-off).",
+        ),
     )
     admin_file: str = optional_path(
         "A file that contains `NAME:PASSWORD`. A cluster with no users creates this user as its administrator.",

@@ -129,6 +129,8 @@ def validate_config(config: NodeConfig, origins: Origins) -> None:
         raise ConfigError(
             f"{origins.location('auth.enabled')}: auth.enabled requires tls.cert, or clients could impersonate nodes"
         )
+    if config.auth.enabled is None and config.auth.admin_file != OFF:
+        raise ConfigError(f"{origins.location('auth.admin_file')}: auth.admin_file requires auth.enabled: true")
     _check_listen_address(config, origins)
 
 

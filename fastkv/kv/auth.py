@@ -39,9 +39,13 @@ TOKEN_NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, b
 Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
 """The keys in [start, end) of the database that follows, which may be EVERY_DB, or else of database 0; see `KeySet`."""
 ALL_KEYS: Range = (b"", b"")
-"""All keys of every database, and all channels: the only range without a database that is not in database 0."""
+"""All keys of every database: the only range without a database that is not in database 0."""
 CHANNELS = PRIVATE_DB
 """The database of a range of pub/sub channels. Older releases keep such a range, but allow no channel for it."""
+ALL_CHANNELS: Range = (b"", b"", CHANNELS)
+SECURED = "secured"
+EXPLICIT_CHANNELS = "explicit_channels"
+"""Two fields of the encoded document, which a leader of release 0.6 would drop."""
 PASSWORD_NOT_FOUND = "password not found: the user does not have the password to be removed"
 
 
@@ -58,7 +62,7 @@ class Role:
     rights: frozenset[str] = frozenset()
 
 
-ADMINISTRATOR = Role((ALL_KEYS,), (ALL_KEYS,), frozenset(RIGHTS))
+ADMINISTRATOR = Role((ALL_KEYS, ALL_CHANNELS), (ALL_KEYS, ALL_CHANNELS), frozenset(RIGHTS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +94,20 @@ class AuthDocument:
     tokens: Mapping[str, Token] = field(default_factory=dict)
     is_required: bool = False
     """Whether `etcdctl auth enable` has turned authentication on, whatever `auth.enabled` is."""
+    is_secured: bool = False
+    """Whether a node with `auth.enabled` has served the cluster. No change resets it (docs/adr/0161)."""
+    has_explicit_channels: bool = False
+    """Otherwise, a role's keys of database 0 also grant the channels of the same names (docs/adr/0163)."""
+
+    def with_explicit_channels(self) -> AuthDocument:
+        """Return a document with the same permissions, in which keys imply no channels."""
+        if self.has_explicit_channels:
+            return self
+        roles = {
+            name: Role(_with_implied_channels(role.reads), _with_implied_channels(role.writes), role.rights)
+            for name, role in self.roles.items()
+        }
+        return replace(self, roles=roles, has_explicit_channels=True)
 
     def effective_role(self, name: str) -> Role:
         """Return the union of a user's roles."""
@@ -134,7 +152,8 @@ class AuthDocument:
 
     def without_passwords(self) -> AuthDocument:
         """Return the document with only what decides the permissions of an authenticated client."""
-        return replace(self, users={name: User(roles=user.roles) for name, user in self.users.items()})
+        users = {name: User(roles=user.roles) for name, user in self.users.items()}
+        return replace(self.with_explicit_channels(), users=users, is_secured=False)
 
     def encode(self) -> bytes:
         """Encode the document for the log. Keys are written as Latin-1, which maps every byte to a character."""
@@ -146,9 +165,10 @@ class AuthDocument:
             }
             for name, role in self.roles.items()
         }
-        required = {"required": True} if self.is_required else {}
+        flags = {"required": self.is_required, SECURED: self.is_secured, EXPLICIT_CHANNELS: self.has_explicit_channels}
+        set_flags = {name: True for name, is_set in flags.items() if is_set}
         users = {name: encode_user(user) for name, user in self.users.items()}
-        return orjson.dumps({"users": users, "roles": roles, "tokens": dict(self.tokens), **required})
+        return orjson.dumps({"users": users, "roles": roles, "tokens": dict(self.tokens), **set_flags})
 
     @classmethod
     def decode(cls, document: bytes) -> AuthDocument:
@@ -164,6 +184,8 @@ class AuthDocument:
             },
             {name: Token(**token) for name, token in found["tokens"].items()},
             found.get("required", False),
+            found.get(SECURED, False),
+            found.get(EXPLICIT_CHANNELS, False),
         )
 
     def describe(self) -> dict[str, Any]:
@@ -186,6 +208,11 @@ class AuthDocument:
                 for name, token in self.tokens.items()
             },
         }
+
+
+def _with_implied_channels(ranges: tuple[Range, ...]) -> tuple[Range, ...]:
+    implied = [(each[0], each[1], CHANNELS) for each in ranges if each[2:] in ((), (0,))]
+    return tuple(dict.fromkeys((*ranges, *implied)))
 
 
 def encode_user(user: User) -> dict[str, Any]:
@@ -211,9 +238,11 @@ def _decode_ranges(encoded: list[list[Any]]) -> tuple[Range, ...]:
 
 def describe_range(granted: Range) -> dict[str, Any]:
     """Return any range in a form that `apply_change` takes. Keys are written as Latin-1."""
-    if granted[2:] == (CHANNELS,):
-        return {"channels": _format_pattern(granted[0], granted[1])}
-    return {"start": granted[0].decode("latin-1"), "end": granted[1].decode("latin-1"), **_describe_db(granted)}
+    bounds = {"start": granted[0].decode("latin-1"), "end": granted[1].decode("latin-1")}
+    if granted[2:] != (CHANNELS,):
+        return {**bounds, **_describe_db(granted)}
+    pattern = _format_pattern(granted[0], granted[1])
+    return {"channels": pattern if _bounds_of(pattern) == granted[:2] else bounds}      # keys may have implied any
 
 
 def _describe_db(granted: Range) -> dict[str, int | str]:
@@ -235,15 +264,19 @@ def _format_range(granted: Range) -> str | dict[str, Any]:
     return keys if len(granted) == 2 else {"keys": keys, **_describe_db(granted)}
 
 
+def _bounds_of(pattern: str) -> tuple[bytes, bytes]:
+    start = pattern.removesuffix("*").encode(errors="surrogateescape")
+    return start, prefix_end(start) if pattern.endswith("*") else start + b"\0"
+
+
 def parse_key_range(text: str, db: int | None = None) -> Range:
     """Parse a key pattern: `app/*` is a prefix, `*` is all keys, and `app` is a single key.
 
     Without `db`, `*` covers every database, and any other pattern is in database 0.
     """
-    start = text.removesuffix("*").encode(errors="surrogateescape")
+    start, end = _bounds_of(text)
     if len(start) > MAX_KEY_BYTES:
         raise ValueError(f"invalid key or prefix {text[:32]!r}...: {len(start)} bytes; the limit is {MAX_KEY_BYTES}")
-    end = prefix_end(start) if text.endswith("*") else start + b"\0"
     if db is None or (db == 0 and (start, end) != ALL_KEYS):    # this form needs no newer protocol version
         return start, end
     return start, end, db
@@ -387,8 +420,8 @@ def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
     for item in items:
         if isinstance(item, str):
             ranges.append(parse_key_range(item))
-        elif isinstance(item, dict) and item.keys() == {"channels"} and isinstance(item["channels"], str):
-            ranges.append(parse_key_range(item["channels"], CHANNELS))
+        elif isinstance(item, dict) and item.keys() == {"channels"}:
+            ranges.append(_parse_channels(item["channels"], name))
         elif not _is_range_object(item):
             raise ValueError(invalid)
         elif "keys" in item:
@@ -396,6 +429,14 @@ def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
         else:
             ranges.append(_parse_bounds(item, _parse_db(item["db"], name) if "db" in item else None))
     return tuple(ranges)
+
+
+def _parse_channels(channels: object, field_name: str) -> Range:
+    if isinstance(channels, str):
+        return parse_key_range(channels, CHANNELS)
+    if isinstance(channels, dict) and channels.keys() == {"start", "end"} and _is_range_object(channels):
+        return _parse_bounds(channels, CHANNELS)
+    raise ValueError(f'invalid channels in "{field_name}": "channels" must be a name, or a prefix such as "news/*"')
 
 
 def _parse_db(db: object, field_name: str) -> int:

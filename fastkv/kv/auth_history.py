@@ -13,6 +13,9 @@ creation, and is new otherwise. So a removal wins, even over a concurrent update
 same holds for the items of an entry: passwords, a user's roles, and a role's ranges and rights.
 
 A user's passwords are an entry of their own, so that changing them does not compete with a change of its roles.
+
+An implied channel that is written into a role gets the stamp of the keys that implied it. Every shard thus converts a
+document alike, and a shard that has removed the channel has already seen it.
 """
 
 from collections.abc import Hashable, Mapping
@@ -22,11 +25,13 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from fastkv.kv.auth import AuthDocument, User, decode_user, encode_user
+from fastkv.kv.auth import CHANNELS, EXPLICIT_CHANNELS, SECURED, AuthDocument, User, decode_user, encode_user
 
 _SECTIONS = ("users", "roles", "tokens")
 _REQUIRED = "required"
 _PASSWORDS = "passwords"
+_PERMANENT_FLAGS = (SECURED, EXPLICIT_CHANNELS)
+"""Fields that no change resets, so they need no stamps."""
 
 
 class Stamp(NamedTuple):
@@ -78,9 +83,28 @@ class _Document:
     entries: dict[str, _Entry] = field(default_factory=dict)
     """By section and name, such as `users/alice`."""
     from_backup: bool = False
+    flags: frozenset[str] = frozenset()
+    """Those of `_PERMANENT_FLAGS` that are set."""
 
     def has_seen(self, stamp: Stamp) -> bool:
         return stamp.time_ms <= self.seen.get(stamp.writer, 0)
+
+    def adopt_flags(self, flags: frozenset[str]) -> None:
+        """Set another document's flags, and convert the roles if they require it."""
+        if EXPLICIT_CHANNELS in flags - self.flags:
+            for path, entry in self.entries.items():
+                if path.startswith("roles/"):
+                    self.entries[path] = _with_implied_channels(entry)
+        self.flags |= flags
+
+
+def _with_implied_channels(role: _Entry) -> _Entry:
+    lists = {name: role.items_of(name) for name in role.lists}
+    for ranges in lists["reads"], lists["writes"]:
+        for granted, stamp in list(ranges.items()):
+            if isinstance(granted, tuple) and granted[2:] in ((), (0,)):
+                ranges.setdefault((*granted[:2], CHANNELS), stamp)
+    return role.with_items(lists)
 
 
 def has_history(document: bytes, deployment: str) -> bool:
@@ -99,10 +123,11 @@ def begin_history(document: bytes, deployment: str, *, from_backup: bool = False
 
 def record_change(before: bytes, after: bytes, deployment: str, now: Stamp) -> bytes:
     """Return `after` with the history of `before`, to which their differences are added as one change."""
-    old = _decode(before, deployment)
+    old, changed = _decode(before, deployment), _decode(after, deployment)
+    old.adopt_flags(changed.flags)
     stamp = Stamp(max(now.time_ms, 1 + max(old.seen.values(), default=0)), now.writer)
-    new = _Document(deployment, old.seen | {stamp.writer: stamp.time_ms}, from_backup=old.from_backup)
-    for name, entry in _decode(after, deployment).entries.items():
+    new = _Document(deployment, old.seen | {stamp.writer: stamp.time_ms}, from_backup=old.from_backup, flags=old.flags)
+    for name, entry in changed.entries.items():
         previous = old.entries.get(name)
         if previous is None:
             new.entries[name] = _Entry(entry.value, stamp, stamp)
@@ -133,9 +158,11 @@ def merge(ours: bytes, theirs: bytes, deployment: str, *, prefer_theirs: bool) -
         return theirs if other.deployment or prefer_theirs else ours
     if not other.deployment:
         return ours
+    one.adopt_flags(other.flags)
+    other.adopt_flags(one.flags)
     if one.from_backup != other.from_backup:
         _rebase(*((one, other) if one.from_backup else (other, one)))
-    merged = _Document(deployment, from_backup=one.from_backup and other.from_backup)
+    merged = _Document(deployment, from_backup=one.from_backup and other.from_backup, flags=one.flags)
     for writer in one.seen.keys() | other.seen.keys():
         merged.seen[writer] = max(one.seen.get(writer, 0), other.seen.get(writer, 0))
     for name in one.entries.keys() | other.entries.keys():
@@ -228,11 +255,12 @@ def _decode(document: bytes, deployment: str) -> _Document:
             values[f"{_PASSWORDS}/{name}"] = {_PASSWORDS: list(user.passwords)}
         if fields.get(_REQUIRED):
             values[_REQUIRED] = {}
+        flags = frozenset(filter(fields.get, _PERMANENT_FLAGS))
         history = fields.get("history")
         if history is None or history["deployment"] != deployment:
-            return _Document(entries={name: _Entry(value) for name, value in values.items()})
+            return _Document(entries={name: _Entry(value) for name, value in values.items()}, flags=flags)
         entries = {path: _decode_entry(path, value, history) for path, value in values.items()}
-        return _Document(deployment, history["seen"], entries, history.get("from_backup", False))
+        return _Document(deployment, history["seen"], entries, history.get("from_backup", False), flags)
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError(f"invalid document of users and roles: {error!r}") from None
 
@@ -250,7 +278,7 @@ def _owner_of(path: str) -> str:
 
 def _encode(document: _Document) -> bytes:
     """Encode a document so that equal ones have equal bytes."""
-    fields: dict[str, Any] = {section: {} for section in _SECTIONS}
+    fields: dict[str, Any] = {section: {} for section in _SECTIONS} | dict.fromkeys(document.flags, True)
     stamps = {}
     for path, entry in document.entries.items():
         section, _, name = path.partition("/")

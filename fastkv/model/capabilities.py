@@ -113,6 +113,10 @@ class Capabilities:
         self.short_last_count_update: Final = version >= 11
         """The last update in a peer's pass over its subscriber counts is never full."""
 
+        # Version 12
+        self.explicit_access: Final = version >= 12
+        """The users' document records that authentication was on, and that its roles list all their channels."""
+
 
 _BY_VERSION: Final = [Capabilities(version) for version in range(PROTOCOL_VERSION + 1)]
 UNKNOWN: Final = _BY_VERSION[0]

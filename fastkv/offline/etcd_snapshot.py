@@ -79,6 +79,12 @@ class EtcdSnapshot:
             key, created, modified, version, value, lease = self._decode(Span(offset, nbytes), _KEY_VALUE)
             yield key, Record(modified, created, version, lease if lease in self.leases else 0, value)
 
+    @property
+    def requires_auth(self) -> bool:
+        """Whether etcd's authentication was enabled."""
+        bolt = self._bolt
+        return any(key == b"authEnabled" and bolt.read(value) == b"\1" for key, value in bolt.items(b"auth"))
+
     def find_required_version(self) -> int:
         """Return the oldest protocol version that can hold the keys and values."""
         if self._index.execute("SELECT 1 FROM keys WHERE length(key) > ?", (OLD_KEY_BYTES,)).fetchone():
@@ -138,8 +144,11 @@ class EtcdSnapshot:
                 "They are shortened to 100 years",
             ),
         ]  # fmt: skip
-        if any(key == b"authEnabled" and bolt.read(value) == b"\1" for key, value in bolt.items(b"auth")):
-            warnings.append("etcd required authentication; the new cluster does so only if auth.enabled is set")
+        if self.requires_auth:
+            warnings.append(
+                "etcd required authentication, so the new cluster does too, unless auth.enabled is false. Create its "
+                "administrator with `fastkv user init`"
+            )
         for key, value in bolt.items(b"alarm"):
             if self._decode(Span(value.offset - len(key), len(key)), (int, int))[1] == _CORRUPT_ALARM:
                 warnings.append("etcd had raised a CORRUPT alarm, so its members may have had different data")

@@ -9,6 +9,7 @@ from fastkv._core.internal_key import internal_key
 from fastkv.codec.record import encode_record
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused
+from fastkv.kv.auth import AuthDocument
 from fastkv.kv.store import StoreMeta
 from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
@@ -52,4 +53,6 @@ class EtcdSource:
             records.append((b"T", struct.pack("<Q", 1)))    # a node looks for leased keys only if the time is set
         if self.snapshot.compaction_revision:
             records.append((b"C", struct.pack("<Q", self.snapshot.compaction_revision)))
+        if self.snapshot.requires_auth:
+            records.append((b"A", struct.pack("<Q", 1) + AuthDocument(is_secured=True).encode()))
         return sorted(records)

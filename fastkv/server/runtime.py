@@ -34,7 +34,7 @@ from fastkv.node import Addresses, Transport
 from fastkv.offline import rejoin
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import CANDIDATE, LEADER
-from fastkv.server import fd_limit, malloc_tuning, reserved_memory, shard_metrics, signals, systemd
+from fastkv.server import fd_limit, malloc_tuning, reserved_memory, secured_data, shard_metrics, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
 from fastkv.server.client_memory import ClientMemory
@@ -144,7 +144,7 @@ class Runtime:
     """One node with its sockets, peer links and timers on the event loop."""
 
     def __init__(self, config: NodeConfig, directory: DataDirectory) -> None:
-        self.config = config
+        self.config = secured_data.keep_secured(config)
         self.stopped: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._loop = asyncio.get_running_loop()
         self._leadership: tuple[object, ...] = ()
@@ -275,6 +275,7 @@ class Runtime:
     async def start(self) -> None:
         """Start listening, dial the peers, and start the ticker."""
         config = self.config
+        secured_data.require_tls(config, is_secured=self.service.authenticator.is_configured)
         self._history_transfer.start()
         self._trial_recorder.start()
         await self._listen("the binary protocol", self.binary.start, config.server.host, config.server.raft_port)
@@ -325,6 +326,7 @@ class Runtime:
         await self._reclaimer.close()
         await self.service.scans.forwarder.close()
         await self._forwarder.close()
+        self.service.access_upgrade.close()
         self.service.authenticator.close()
         await self.http.close()
         await self.redis.close()
@@ -366,6 +368,8 @@ class Runtime:
                 self.node.peers.campaign()
 
     def _log_auth_mode(self) -> None:
+        if self.config.auth.enabled is None and self.service.access.users and not self.service.auth_enabled:
+            log.warning("the cluster has users, but serves anonymous clients: set auth.enabled to true or to false")
         if self.service.auth_enabled:
             log.info("authentication is enabled; example: %s", login_example(self.config))
         elif self.config.security.insecure and not is_loopback(self.config.server.host):
@@ -536,6 +540,7 @@ class Runtime:
         self.overview.record_leader(node.leader, node.term)
         if node.role == LEADER:
             self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)
+            self.service.access_upgrade.check_soon()
         if node.is_superseded and node.role != CANDIDATE:
             log.warning("serving nothing until this node has the log of the site that was promoted")
         extra = {"reason": node.election_reason} if node.role == LEADER else None

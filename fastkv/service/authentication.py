@@ -79,10 +79,12 @@ class Authenticator:
     def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, logins: Logins, settings: AuthSettings) -> None:
         self.logins = logins
         self._settings = settings
-        self.enabled = settings.enabled
+        self.enabled = bool(settings.enabled)
         """Whether clients must authenticate."""
         self.on_switched: list[Callable[[], object]] = []
         """Called after `enabled` has changed."""
+        self.on_reloaded: list[Callable[[], object]] = []
+        """Called after `access` was loaded."""
         self.access = AuthDocument()
         self._node = node
         self._rate_limiters = rate_limiters
@@ -118,6 +120,11 @@ class Authenticator:
         """The version of `access`, for the field `if_version` of a change."""
         return self._node.ingress.table.auth.version
 
+    @property
+    def is_configured(self) -> bool:
+        """Whether `auth.enabled` is true, or is unset although the cluster was served with it."""
+        return self.access.is_secured if self._settings.enabled is None else self._settings.enabled
+
     def reload(self) -> bool:
         """Load the applied users and roles, and update all callers. Return whether any client may have lost access."""
         before = self.access
@@ -127,7 +134,7 @@ class Authenticator:
         self._name_lengths = sorted(set(map(len, self.access.users)))
         self._verified = {digest: stored for digest, stored in self._verified.items() if stored in self._stored}
         ends_logins = any(map(self.logins.may_exist_for, stored_before - self._stored))
-        if self.access.roles != before.roles:
+        if (self.access.roles, self.access.has_explicit_channels) != (before.roles, before.has_explicit_channels):
             self._permissions = {}
         held = {user.roles for user in self.access.users.values()}
         self._permissions = {roles: each for roles, each in self._permissions.items() if roles in held}
@@ -143,18 +150,24 @@ class Authenticator:
         for caller in self._token_callers.values():
             _copy_permissions(caller, self._callers[caller.name])
         guard, was_enabled = self._node.guard, self.enabled
-        guard.requires_stamp = self.access.is_required and self._settings.allow_online
-        guard.auth_required = self.enabled = self._settings.enabled or guard.requires_stamp
-        for callback in self.on_switched if self.enabled != was_enabled else ():
+        is_switched_on = self.access.is_required and self._settings.allow_online
+        guard.requires_stamp = is_switched_on or self.access.is_secured
+        guard.auth_required = self.enabled = is_switched_on or self.is_configured
+        for callback in (*(self.on_switched if self.enabled != was_enabled else ()), *self.on_reloaded):
             callback()
-        return ends_logins or self.access.without_passwords() != before.without_passwords()
+        if ends_logins or self.enabled != was_enabled:
+            return True
+        return self.access.without_passwords() != before.without_passwords()
 
     def _apply_roles(self, caller: Caller) -> None:
         assert caller.grants is not None, "every user has key permissions"
         roles = self.access.users[caller.name].roles
         if roles not in self._permissions:
             role = self.access.union_of(roles)
-            self._permissions[roles] = _Permissions(role, KeySet(role.reads), KeySet(role.writes))
+            reads, writes = KeySet(role.reads), KeySet(role.writes)
+            if not self.access.has_explicit_channels:
+                reads, writes = reads.with_implied_channels(), writes.with_implied_channels()
+            self._permissions[roles] = _Permissions(role, reads, writes)
         permissions = self._permissions[roles]
         caller.grants.replace(permissions.reads, permissions.writes)
         caller.rights = permissions.role.rights
@@ -392,6 +405,7 @@ class Authenticator:
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit a change of users, roles or tokens, replacing any password with its hash."""
         first = request.pop("first", None)
+        request = {**request, "secured": bool(self._settings.enabled)}
         if first and self.access.users:
             deliver(Status.CHANGE_REFUSED, {"error": "the cluster already has users; only an admin can add more"})
             return

@@ -20,6 +20,7 @@ from fastkv.model.capabilities import Capabilities
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node, NodeStatus
 from fastkv.node.cluster.admin import AdminCallback
+from fastkv.service.access_upgrade import AccessUpgrade
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
 from fastkv.service.backup_reports import BackupReports
@@ -124,6 +125,7 @@ class NodeService:
         self.backup_reports = BackupReports(directory)
         node.add_admin_handler("backup_claim", self.backup_reports.claim)
         self.cross_shard = CrossShardService(config, self.kv, self.shards, forwarder, self.authenticator)
+        self.access_upgrade = AccessUpgrade(config.auth, node, self.authenticator, self.shards)
         self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 
     def _set_rate_limits(self) -> None:
@@ -139,7 +141,7 @@ class NodeService:
 
     @property
     def auth_enabled(self) -> bool:
-        """Whether clients are users with roles, because of `auth.enabled` or `etcdctl auth enable`."""
+        """Whether clients are users with roles, because of `auth.enabled`, the data or `etcdctl auth enable`."""
         return self.authenticator.enabled
 
     @property

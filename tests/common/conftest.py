@@ -52,8 +52,9 @@ def cluster(shared_cluster):
 
 @pytest.fixture(scope="package")
 def secure(tmp_path_factory, launch):
-    """Start three nodes with TLS and authentication. The users `a` and `b` have the keys `a/*` and `b/*`."""
+    """Start three nodes with TLS and authentication. The users `a` and `b` have `a/*` and `b/*`, also as channels."""
     with running_secure_cluster(tmp_path_factory.mktemp("secure"), **launch) as started:
         for name in "ab":
-            add_user(started, name, read=[f"{name}/*"], write=[f"{name}/*"])
+            granted = [f"{name}/*", {"channels": f"{name}/*"}]
+            add_user(started, name, read=granted, write=granted)
         yield started

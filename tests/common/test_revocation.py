@@ -50,12 +50,12 @@ def test_a_user_outlives_its_token_and_is_not_a_later_user_of_that_name(secure):
 
 
 def test_a_revoked_channel_delivers_no_more_messages(secure):
-    add_user(secure, "listener", read=["a/*"])
+    add_user(secure, "listener", read=[{"channels": "a/*"}])
     node = secure.leader()
     with redis_client(node, "a") as publisher, subscribed(redis_client(node, "listener"), "a/revoked") as subscriber:
         subscriber.psubscribe("a/*")
         assert messages(subscriber, 1) == [2]
-        change([node], set="role", name="listener", read=["a/k"])
+        change([node], set="role", name="listener", read=[{"channels": "a/k"}])
         assert [publisher.publish(channel, channel) for channel in ("a/revoked", "a/k")] == [0, 1]
         assert messages(subscriber, 1) == [b"a/k"]
         with pytest.raises(redis.ResponseError, match=r"(?i)permission"):
@@ -78,7 +78,7 @@ def test_a_paused_follower_refuses_the_long_poll_of_a_removed_user(secure):
 @pytest.mark.parametrize("revocation", [{"set": "role"}, {"remove": "user"}], ids=str)
 @pytest.mark.integration
 def test_a_paused_follower_delivers_no_message_from_after_a_revocation(secure, revocation):
-    add_user(secure, name := uuid4().hex, read=["a/*"])
+    add_user(secure, name := uuid4().hex, read=[{"channels": "a/*"}])
     leader, (follower, other) = secure.leader(), secure.followers()
     with (
         subscribed(redis_client(follower, name), "a/news") as gone,

@@ -284,7 +284,7 @@ SETTINGS = [(section, key, rule) for section, kind in SECTIONS.items() for key, 
 @pytest.mark.parametrize(("section", "key", "rule"), SETTINGS, ids=[f"{s}.{k}" for s, k, _ in SETTINGS])
 def test_a_default_keeps_its_own_rule(section: str, key: str, rule: Rule) -> None:
     default = getattr(NodeConfig().section(section), key)
-    assert rule.check(default) == default
+    assert default is None or rule.check(default) == default
     if rule.kind is int:
         assert rule.unit, "a number without a unit is a riddle"
         for beyond in (rule.minimum - rule.multiple, rule.maximum + rule.multiple):

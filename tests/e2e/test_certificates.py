@@ -133,6 +133,11 @@ def test_a_secure_local_cluster_is_used_as_it_prints(tmp_path: Path, monkeypatch
         assert (tmp_path / "data/cluster/certs/admin.password").stat().st_mode & 0o777 == 0o600
         shell.type("fastkv cluster stop")
 
+        for _ in "with a marker", "as release 0.6 has left it":
+            refused = shell.type(up.replace(" --secure", ""))
+            assert (refused.returncode, "start with --secure" in refused.stderr) == (1, True)
+            (tmp_path / "data/cluster/node-1/secured").unlink(missing_ok=True)
+
         for name, value in json.loads(shell.type(f"{up} --json").stdout)["environment"].items():
             assert f"export {name}={shlex.quote(value)}" in commands
             monkeypatch.setenv(name, value)
@@ -142,6 +147,10 @@ def test_a_secure_local_cluster_is_used_as_it_prints(tmp_path: Path, monkeypatch
             fastkv.connect(from_env=True, user="admin", password="arguments come first", timeout=60)
         with pytest.raises(fastkv.Unauthenticated, match="requires TLS"):
             fastkv.connect(f"localhost:{raft}", timeout=60)
+        shell.type("fastkv cluster stop")
+        assert shell.type(up.replace("--secure", "--clean")).returncode == 0
+        shell.type("fastkv cluster stop")
+        assert shell.type(up.replace(" --secure", "")).returncode == 0, "the new data was never secured"
     finally:
         shell.type("fastkv cluster stop")
 

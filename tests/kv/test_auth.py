@@ -7,6 +7,7 @@ from fastkv._core.key_set import KeySet
 from fastkv._core.log.as_user import user_id_of
 from fastkv.kv.auth import (
     ADMIN,
+    ALL_CHANNELS,
     ALL_KEYS,
     AuthChangeRefusedError,
     AuthDocument,
@@ -46,7 +47,7 @@ def test_permissions_are_the_union_of_all_roles() -> None:
     assert access.effective_role("bob") == Role(
         ((b"app/", b"app0"), (b"shared", b"shared\0")), ((b"app/", b"app0"),), frozenset({"status"})
     )
-    assert access.effective_role("root").reads == (ALL_KEYS,)
+    assert access.effective_role("root").reads == (ALL_KEYS, ALL_CHANNELS)
     assert access.effective_role("stranger") == Role()
     assert access.describe()["roles"]["app"]["read"] == ["app/*", "shared"]
     access = apply_change(access, {"remove": "role", "name": "app"})
@@ -146,10 +147,11 @@ def test_the_state_machine_finds_the_keys_of_a_user_in_the_document() -> None:
     access = apply_change(access, {"set": "role", "name": "b", "write": ["w*", {"channels": "news"}]})
     access = apply_change(access, {"set": "user", "name": "bob", "roles": ["a", "b"]})
     machine = Harness()
-    for version, document in enumerate([access, apply_change(access, {"remove": "role", "name": "a"})]):
+    explicit = apply_change(access.with_explicit_channels(), {"set": "role", "name": "a", "read": ["*"]})
+    for version, document in enumerate([access, explicit, apply_change(access, {"remove": "role", "name": "a"})]):
         machine.apply(rules(version, document.encode()))
         for name in "root", "bob", "stranger":
-            role = document.effective_role(name)
+            role = document.with_explicit_channels().effective_role(name)
             found = machine.machine.table.auth.keys_of(user_id_of(name))
             assert [each.internal_ranges for each in found] == [
                 KeySet(ranges).internal_ranges for ranges in (role.reads, role.writes)

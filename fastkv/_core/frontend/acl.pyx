@@ -11,7 +11,7 @@ that node looks them up in the replicated state (docs/adr/0123).
 from libc.stdint cimport uint8_t, uint16_t
 
 from fastkv._core.codes cimport Opcode
-from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u64, read_span, read_u16
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u64, read_span, read_u16
 from fastkv._core.internal_key cimport Key
 from fastkv._core.key_set cimport KeySet
 from fastkv._core.log.txn_codec cimport (
@@ -26,6 +26,8 @@ from fastkv._core.log.as_user import encode_user, user_id_of
 cdef enum:
     NAMES_USER = 0xFFFF         # in place of the number of ranges; a u64 user id follows
     NAMED_USER_BYTES = 10
+
+cdef bytes EXPLICIT_CHANNELS = b"\1"    # follows the ranges; a node of 0.6 ignores it, and omits the implied channels
 
 
 cdef bytes encode_ranges(list ranges):
@@ -55,6 +57,8 @@ cdef Grants decode_grants(bytes encoded):
     cursor_init(&cursor, <const uint8_t*><char*>encoded, len(encoded))
     grants.reads = read_ranges(&cursor)
     grants.writes = read_ranges(&cursor)
+    if not cursor_left(&cursor):
+        grants.reads, grants.writes = grants.reads.with_implied_channels(), grants.writes.with_implied_channels()
     return grants
 
 
@@ -78,9 +82,12 @@ cdef class Grants:
         """Replace the ranges, with a `KeySet` or with what its constructor takes."""
         self.reads = reads if isinstance(reads, KeySet) else KeySet(reads)
         self.writes = writes if isinstance(writes, KeySet) else KeySet(writes)
-        self.user = encode_user(self.user_id, self.writes.internal_ranges if self.writes.fits_inline else ())
+        writable = [(b"", b"")] if self.writes.is_everything else self.writes.internal_ranges
+        self.user = encode_user(self.user_id, writable if self.writes.fits_inline else ())
         if self.reads.fits_inline and self.writes.fits_inline:
-            self.encoded = encode_ranges(self.reads.internal_ranges) + encode_ranges(self.writes.internal_ranges)
+            self.encoded = b"".join(
+                (encode_ranges(self.reads.internal_ranges), encode_ranges(self.writes.internal_ranges),
+                 EXPLICIT_CHANNELS))
         else:
             self.encoded = int(NAMES_USER).to_bytes(2, "little") + self.user_id.to_bytes(8, "little")
 

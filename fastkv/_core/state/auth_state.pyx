@@ -7,6 +7,7 @@ whichever leaders proposed them. The proposer detects this by comparing the docu
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.codes cimport PRIVATE_DB
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.key_set cimport KeySet
 from fastkv._core.state.digest cimport digest_record
@@ -16,13 +17,21 @@ import json
 from fastkv._core.log.as_user import user_id_of
 
 KEY = b"A"
-cdef dict BUILT_IN_ROLES = {"admin": {"reads": [["", ""]], "writes": [["", ""]]}}
+cdef list EVERYTHING = [["", ""], ["", "", PRIVATE_DB]]
+cdef dict BUILT_IN_ROLES = {"admin": {"reads": EVERYTHING, "writes": EVERYTHING}}
 
 
 cdef KeySet union_of(list roles, str access):
     return KeySet([
         (each[0].encode("latin-1"), each[1].encode("latin-1"), *each[2:]) for role in roles for each in role[access]
     ])
+
+
+cdef int add_implied_channels(dict role) except -1:
+    """Do what `kv.auth.AuthDocument.with_explicit_channels` does."""
+    for access in ("reads", "writes"):
+        role[access] += [[each[0], each[1], PRIVATE_DB] for each in role[access] if each[2:] in ([], [0])]
+    return 0
 
 
 cdef class AuthState:
@@ -52,6 +61,9 @@ cdef class AuthState:
             fields = json.loads(self.document or b'{"users": {}, "roles": {}}')
             self.role_names = {user_id_of(name): tuple(user["roles"]) for name, user in fields["users"].items()}
             self.keys_by_role_names = {}
+            if not fields.get("explicit_channels"):
+                for role in fields["roles"].values():
+                    add_implied_channels(role)
             self.roles = fields["roles"] | BUILT_IN_ROLES
         names = self.role_names.get(user_id, ())
         if names not in self.keys_by_role_names:

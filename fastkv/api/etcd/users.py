@@ -270,6 +270,6 @@ def _enable(context: Context, document: AuthDocument, message: Any) -> Change:
 
 
 def _disable(context: Context, document: AuthDocument, message: Any) -> Change:
-    if context.service.config.auth.enabled:
-        raise admin.refused("auth.enabled is set; unset it and restart each node to turn authentication off")
+    if context.service.authenticator.is_configured:
+        raise admin.refused("auth.enabled is or was set; set it to false and restart each node instead")
     return {"required": False} if document.is_required else None

@@ -49,4 +49,6 @@ def _format(value: object, unit: str) -> str:
         for size, name in ((1024 * GIB, "TiB"), (GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
             if value >= size and value % size == 0:
                 return f"{value // size}{name}"
+    if value is None:
+        return "unset"
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -279,6 +279,19 @@ def check_members(plan: ClusterPlan) -> None:
     path.write_text("\n".join(names) + "\n")
 
 
+def check_secured(plan: ClusterPlan) -> None:
+    """Raise CannotStartError if the existing data was served with authentication, and the plan has no such setting."""
+    from fastkv.server.secured_data import SECURED_FILE  # only `up` needs this import
+
+    nodes = [node for node in plan.nodes.values() if node.auth.enabled is None and node.data_dir.exists()]
+    were_used = SecureFiles(plan.data_dir / CERTS).were_used       # release 0.6 has left no marker
+    if any(were_used or (node.data_dir / SECURED_FILE).exists() for node in nodes):
+        raise CannotStartError(
+            f"{plan.data_dir} has the data of a secured cluster: start with --secure, or remove that data with "
+            "--clean. To serve it without authentication, set auth.enabled: false in a file, and pass it as --config"
+        )
+
+
 def clean(plan: ClusterPlan) -> list[Path]:
     """Remove the data, logs and member list of any cluster in the data directory. Return the removed directories."""
     removed: list[Path] = []
@@ -290,6 +303,7 @@ def clean(plan: ClusterPlan) -> list[Path]:
             removed.append(path)
     with contextlib.suppress(FileNotFoundError):
         (directory / MEMBERS).unlink()
+    SecureFiles(directory / CERTS).forget_use()
     return removed
 
 

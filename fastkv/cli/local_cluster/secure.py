@@ -31,6 +31,15 @@ class SecureFiles:
     def _admin_file(self) -> Path:
         return self.directory / "first-user"
 
+    @property
+    def were_used(self) -> bool:
+        """Whether a start with --secure has served the data beside these files."""
+        return self._admin_file.exists()
+
+    def forget_use(self) -> None:
+        """Reset `were_used`, after the data was removed. The CA and the password stay."""
+        self._admin_file.unlink(missing_ok=True)
+
     def settings(self, certificate: str = "nodes") -> dict[str, Any]:
         """Return the `tls` and `auth` sections of the configuration."""
         cert, key = (str(self.directory / f"{certificate}.{kind}") for kind in ("crt", "key"))

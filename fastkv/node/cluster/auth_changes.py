@@ -1,7 +1,7 @@
 """Changes to users and roles. The leader validates and proposes them, and replies once they are applied."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
@@ -80,7 +80,7 @@ class AuthChanges:
             deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
             return
         try:
-            before = AuthDocument.decode(rules.document)
+            before = self._upgraded(AuthDocument.decode(rules.document), request)
             changed = apply_change(before, request)
             document = changed.encode()
         except AuthChangeRefusedError as reason:
@@ -118,6 +118,14 @@ class AuthChanges:
     def _in_log(self) -> Capabilities:
         """Those of the version in the log. A change follows that entry, so it cannot be committed without it."""
         return capabilities_of(self._raft.membership.version)
+
+    def _upgraded(self, document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
+        """Add what protocol version 12 records, if every shard keeps it. The receiving node supplies both fields."""
+        has_older_shards = self._machine.table.slots is not None and not request.get("are_shards_upgraded")
+        if has_older_shards or not self._in_log.explicit_access:
+            return document
+        is_secured = document.is_secured or bool(request.get("secured"))
+        return replace(document.with_explicit_channels(), is_secured=is_secured)
 
     def _find_unsupported(self, before: AuthDocument, after: AuthDocument, request: Mapping[str, Any]) -> str:
         """Return why a node could not load a document, if so. The node that has received it knows the other shards."""

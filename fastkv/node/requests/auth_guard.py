@@ -31,7 +31,10 @@ class AuthGuard:
     def __init__(self, raft: Raft, machine: StateMachine) -> None:
         self.auth_required = False
         self.requires_stamp = False
-        """Whether the log has turned authentication on, so that a node without a stamp has merely not applied that."""
+        """Whether the log has turned authentication on, so that a node without a stamp has merely not applied that.
+
+        A node that has applied it stamps its requests even with `auth.enabled: false`.
+        """
         self._raft = raft
         self._machine = machine
         self._unsettled_until_index = 0
@@ -53,9 +56,14 @@ class AuthGuard:
         return self._raft.role == LEADER
 
     @property
+    def is_stamping(self) -> bool:
+        """Whether this node's requests carry a stamp."""
+        return self.auth_required or self.requires_stamp
+
+    @property
     def stamp(self) -> int:
-        """The stamp of the applied auth version; 0 if authentication is disabled."""
-        return self._machine.table.auth.version % MAX_STAMP + 1 if self.auth_required else 0
+        """The stamp of the applied auth version, or 0 unless `is_stamping`."""
+        return self._machine.table.auth.version % MAX_STAMP + 1 if self.is_stamping else 0
 
     def load_change(self) -> bool:
         """Handle an applied change or snapshot, and return whether the requests in flight must be rejected."""
@@ -93,7 +101,7 @@ class AuthGuard:
 
     def is_current(self, stamp: int) -> bool:
         """Return whether a request that this node has stamped still has the permissions that it was authorized with."""
-        return self._is_equivalent(stamp) if stamp and self.auth_required else stamp == self.stamp
+        return self._is_equivalent(stamp) if stamp and self.is_stamping else stamp == self.stamp
 
     def _is_equivalent(self, stamp: int) -> bool:
         version = self._machine.table.auth.version

@@ -217,7 +217,12 @@ class ShardService:
             else:
                 deliver(status, response)
 
-        known = {"time_ms": self._node.time.unix_ms, "has_older_shards": self.users.has_older_shards}
+        others = self.users.common_capabilities
+        known = {
+            "time_ms": self._node.time.unix_ms,
+            "has_older_shards": not others.extended_users,
+            "are_shards_upgraded": others.explicit_access,
+        }
         submit({**request, **known}, changed)
 
     async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:

@@ -9,11 +9,12 @@ from fastkv._core.codes import Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, Unavailable
 from fastkv.kv.auth import AuthDocument
 from fastkv.kv.auth_history import begin_history, merge
-from fastkv.model.capabilities import capabilities_of
+from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.model.shard_map import Shard, ShardRecord
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
 from fastkv.service.shards.topology import Topology
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.shards import ACTIVE, Ask, Description
 
 APPLY_POLL_S = 0.01
@@ -56,10 +57,10 @@ class SharedUsers:
         return [name for name, found in self._topology.current.items() if found.requires_auth is False]
 
     @property
-    def has_older_shards(self) -> bool:
-        """Whether a shard may be unable to load every document. One that has never responded may run any release."""
+    def common_capabilities(self) -> Capabilities:
+        """What all other shards can do. One that has never responded may run any release."""
         found = [remote.description for remote in self._topology.remotes.values()]
-        return any(each is None or not capabilities_of(each.protocol_version).extended_users for each in found)
+        return capabilities_of(min((each.protocol_version if each else 0 for each in found), default=PROTOCOL_VERSION))
 
     async def run(self) -> None:
         """Merge while this node leads, until cancelled."""

@@ -26,7 +26,8 @@ TOKEN = {"set": "token", "name": "t1", "user": "bob", "sha256": hashlib.sha256(b
 def served(secured: Served) -> Served:
     """Provide a node whose users are alice, who may do everything, and bob, who has a few keys and a token."""
     if "bob" not in secured.service.access.users:
-        secured.bob(read=["web:*"], write=["web:*"])
+        granted = ["web:*", {"channels": "web:*"}]
+        secured.bob(read=granted, write=granted)
         secured.change_users(**TOKEN)
     return secured.reset()
 
@@ -60,7 +61,7 @@ def test_a_token_is_a_password_without_a_user(conn: Client, command: str) -> Non
     assert conn("acl whoami") == b"bob"
 
 
-def test_permissions_cover_keys_and_channels_of_the_same_names(conn: Client) -> None:
+def test_permissions_cover_keys_and_channels(conn: Client) -> None:
     conn("auth t1.s3cret")
     assert conn("set web:a 1") == b"OK"
     assert conn("scan 0 match web:*") == [b"0", [b"web:a"]]

@@ -12,11 +12,22 @@ from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.command_spec import CATEGORIES
-from fastkv.api.redis.acl.acl_rules import ALL_CHANNELS, EVERY_KEY, denied_commands, right_of, split_all_keys
+from fastkv.api.redis.acl.acl_rules import EVERY_KEY, as_in_redis, denied_commands, right_of
 from fastkv.api.redis.command_table import Command, with_engine_subcommands
 from fastkv.api.redis.commands.command_flags import categories_of
 from fastkv.api.redis.replies import CommandError, printable
-from fastkv.kv.auth import ADMIN, ADMINISTRATOR, ALL_KEYS, CHANNELS, AuthDocument, Range, Role, User, describe_range
+from fastkv.kv.auth import (
+    ADMIN,
+    ADMINISTRATOR,
+    ALL_CHANNELS,
+    ALL_KEYS,
+    CHANNELS,
+    AuthDocument,
+    Range,
+    Role,
+    User,
+    describe_range,
+)
 
 Change = dict[str, Any]
 Scope = tuple[int, ...]
@@ -59,7 +70,7 @@ class Ranges:
 
     def __init__(self, ranges: Iterable[Range]) -> None:
         self.by_scope: dict[Scope, dict[Range, None]] = {}
-        for granted in split_all_keys(ranges):
+        for granted in as_in_redis(ranges):
             self.add(granted)
 
     def __contains__(self, granted: Range) -> bool:
@@ -77,7 +88,9 @@ class UserEdit:
     """A user while rules are applied. The own role includes `admin`; the other roles are shared, and never change."""
 
     def __init__(self, access: AuthDocument, name: str, table: Mapping[bytes, Command]) -> None:
-        self._access = access
+        self._channel_scopes: set[Scope] = {(CHANNELS,)} if access.has_explicit_channels else {(), (0,), (CHANNELS,)}
+        """The scopes that grant channels."""
+        self._access = access = access.with_explicit_channels()
         self._name = name
         self._table = table
         self._own_name = OWN_ROLE_PREFIX + name
@@ -206,12 +219,12 @@ class UserEdit:
         return {*self._reads.by_scope, *self._writes.by_scope, *self._shared_scopes}
 
     def _remove_ranges(self, rule: bytes, *, channels: bool) -> None:
-        """Remove all keys, or all channels. Keys of database 0 that another tool has granted include channels."""
+        """Remove all keys, or all channels. Keys of database 0 that another tool has granted stay."""
         for scope in self._scopes() - {(), (0,)}:
             if (scope == (CHANNELS,)) == channels:
                 self._discard(scope)
         left = self._scopes()
-        if left & {(), (0,), (CHANNELS,)} if channels else left - {(CHANNELS,)}:
+        if left & self._channel_scopes if channels else left - {(CHANNELS,)}:
             raise self._from_other_roles(rule)
 
     def _from_other_roles(self, rule: bytes) -> CommandError:
@@ -319,5 +332,5 @@ def _parse_pattern(rule: bytes, pattern: bytes) -> tuple[bytes, bytes]:
 
 
 def _join_all_keys(ranges: Ranges) -> tuple[Range, ...]:
-    """Undo `split_all_keys`."""
-    return (ALL_KEYS,) if EVERY_KEY in ranges and ALL_CHANNELS in ranges else tuple(ranges)
+    """Give all keys with all channels the form that they have in the role `admin`."""
+    return (ALL_KEYS, ALL_CHANNELS) if EVERY_KEY in ranges and ALL_CHANNELS in ranges else tuple(ranges)

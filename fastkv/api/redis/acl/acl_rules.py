@@ -8,7 +8,6 @@ from fastkv._core.log.command import prefix_end
 from fastkv.kv.auth import ALL_KEYS, CHANNELS, Range, Role
 
 EVERY_KEY: Range = (b"", b"", EVERY_DB)
-ALL_CHANNELS: Range = (b"", b"", CHANNELS)
 LOG_COMMANDS = ("monitor", "slowlog|get")
 """Their handlers check the right `log` themselves, together with the permission to read every key."""
 KEY_PREFIXES = {"RW": "~", "R": "%R~", "W": "%W~"}
@@ -46,9 +45,9 @@ def denied_commands(table: Mapping[bytes, Command], role: Role) -> list[str]:
     return sorted(each.name for each in table.values() if right_of(each) not in ("", *role.rights))
 
 
-def split_all_keys(ranges: Iterable[Range]) -> list[Range]:
-    """Return the ranges with the keys and the channels of ALL_KEYS apart, as Redis has them."""
-    return [part for each in ranges for part in ((EVERY_KEY, ALL_CHANNELS) if each == ALL_KEYS else (each,))]
+def as_in_redis(ranges: Iterable[Range]) -> list[Range]:
+    """Return the ranges with ALL_KEYS in the form of the rule `~*`."""
+    return [EVERY_KEY if each == ALL_KEYS else each for each in ranges]
 
 
 def _escape(key: bytes) -> str:
@@ -67,7 +66,7 @@ def selectors_of(role: Role) -> list[Selector]:
     """Return at least one selector. Channels are listed if the user may both publish and subscribe."""
     by_db: dict[int, dict[str, str]] = {}
     for letter, ranges in ("R", role.reads), ("W", role.writes):
-        for granted in dict.fromkeys(split_all_keys(ranges)):
+        for granted in dict.fromkeys(as_in_redis(ranges)):
             access = by_db.setdefault(granted[2] if len(granted) == 3 else 0, {})
             pattern = _pattern(granted[0], granted[1])
             access[pattern] = access.get(pattern, "") + letter
@@ -77,7 +76,7 @@ def selectors_of(role: Role) -> list[Selector]:
         if db == EVERY_DB:
             selectors.append(Selector(keys, _channel_rules(by_db.get(CHANNELS, {})), "alldbs"))
         elif db != CHANNELS:
-            selectors.append(Selector(keys, _channel_rules(access if db == 0 else {}), f"db={db}"))
+            selectors.append(Selector(keys, "", f"db={db}"))
         elif EVERY_DB not in by_db:
             selectors.append(Selector("", _channel_rules(access), "alldbs"))
     return selectors or [Selector("", "", "alldbs")]

@@ -41,9 +41,9 @@ MAX_PASSWORD_BITS = 4096
 async def _access(session: Session) -> AuthDocument:
     """Return the current users and roles. The caller has confirmed its permissions."""
     if session.service.auth_enabled:
-        return session.service.access
+        return session.service.access.with_explicit_channels()
     await session.confirm_state()
-    access = session.service.access
+    access = session.service.access.with_explicit_channels()
     return replace(access, users={**access.users, DEFAULT_USER.decode(): OPEN_DEFAULT})
 
 

@@ -61,14 +61,14 @@ def test_users_are_described_without_their_hashes(alice: Client) -> None:
         b"flags": [b"on"],
         b"passwords": [b"(redacted)"],
         b"keys": b"~rw:* %R~r:* %W~w:*",
-        b"channels": b"&rw:*",
+        b"channels": b"",
         b"databases": b"db=0",
         b"selectors": [{b"commands": commands, b"keys": b"%R~*", b"channels": b"", b"databases": b"db=1"}],
         b"roles": b"web",
     }
     assert alice("acl list") == [
         b"user alice on ~* &* alldbs +@all",
-        b"user bob on ~rw:* %%R~r:* %%W~w:* &rw:* db=0 %b (%%R~* resetchannels db=1 %b)" % (commands, commands),
+        b"user bob on ~rw:* %%R~r:* %%W~w:* resetchannels db=0 %b (%%R~* resetchannels db=1 %b)" % (2 * (commands,)),
     ]
 
 

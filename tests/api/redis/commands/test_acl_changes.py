@@ -126,7 +126,7 @@ def test_the_rules_that_withhold_all_rights_are_those_that_are_reported(secured:
 
 
 def test_roles_that_other_users_may_share_never_change(secured: Served, alice: Client) -> None:
-    bob = secured.bob(read=["web:*"], rights=["backup"])
+    bob = secured.bob(read=["web:*", {"channels": "news"}], rights=["backup"])
     assert alice("acl setuser bob >second ~more") == OK
     assert bob.replies("get web:a", "set more 1", "set web:a 1") == [None, OK, "NOPERM"]
     for rule in "resetkeys", "resetchannels", "-sync", "alldbs":

@@ -189,7 +189,7 @@ def is_permitted(command, reads, writes):
     ("command", "reads", "writes"),
     [
         *((f"{name} a", "a", "") for name in ("get", "exists", "ttl", "type", "strlen", "bitcount", "watch")),
-        *((command, "", "a") for command in ("set a 1", "set a 1 nx px 9", "del a", "expire a 9", "publish a hi")),
+        *((command, "", "a") for command in ("set a 1", "set a 1 nx px 9", "del a", "expire a 9")),
         *((command, "a", "a") for command in ("incr a", "set a 1 get", "getdel a", "getex a ex 9", "setbit a 0 1")),
         *((command, "a", "a") for command in ("set a 1 ifeq x", "delex a ifne x", "delifeq a x")),
         ("object encoding a", "a", ""),
