@@ -49,6 +49,7 @@ from fastkv.server.metrics import (
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.reclaimer import Reclaimer
+from fastkv.server.revoked_connections import RevokedConnections
 from fastkv.server.scheduler import Scheduler
 from fastkv.server.shard_forwarder import ShardForwarder
 from fastkv.server.shard_link import ShardLink
@@ -263,6 +264,8 @@ class Runtime:
         self._clients.connect()
         self._trial_recorder = TrialRecorder(directory.path, self.service, self.binary, self.redis, self.http)
         self.service.authenticator.on_switched.append(self._on_auth_switched)
+        self._revoked = RevokedConnections(self.binary, self.redis, config.limits.request_timeout_ms / 1000)
+        self.service.authenticator.on_revoked.append(self._revoked.close_later)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
         if self.etcd is not None:

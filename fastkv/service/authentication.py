@@ -65,6 +65,22 @@ class _Login(NamedTuple):
     id: LoginId
 
 
+class _Password(NamedTuple):
+    """One password of a user, by its stored hash."""
+
+    user: str
+    stored: str
+
+
+class _AnyPassword(NamedTuple):
+    """A user's passwords for as long as they are rotated. It ends if one change replaces or removes all of them."""
+
+    user: str
+
+
+_Credential = Token | _Login | _Password | _AnyPassword
+
+
 class _Permissions(NamedTuple):
     """The union of some roles, which all users with these roles share."""
 
@@ -96,13 +112,13 @@ class Authenticator:
         """The hashes of all passwords."""
         self._name_lengths: list[int] = []
         self._callers: dict[str, Caller] = {}
-        self._token_callers: dict[Token | _Login, Caller] = {}
-        """Each token in use has a caller separate from its user's, which is revoked when the token expires."""
+        self._token_callers: dict[_Credential, Caller] = {}
+        """Each password and token in use has a caller separate from its user's, which is revoked when it ends."""
         self.holders: list[Callable[[], Iterable[Caller]]] = []
         """Each returns callers of open connections, whose login tokens count as being used."""
         self._expiry_timer: asyncio.TimerHandle | None = None
         self.on_revoked: list[Callable[[Caller], object]] = []
-        """Called for each caller whose user or token is no longer valid."""
+        """Called for each caller whose user, password or token is no longer valid."""
         self._secret = os.urandom(32)
         self._verified: dict[bytes, str] = {}
         """The stored hash of each verified password, by the password's keyed hash."""
@@ -142,9 +158,13 @@ class Authenticator:
         self._bootstrap_caller.rights = frozenset() if self.access.users else frozenset({"users"})
         for name in self._callers.keys() - self.access.users.keys():
             self._revoke(self._callers.pop(name))
-        for token in self._token_callers.keys() - self.access.tokens.values():
-            if not (isinstance(token, _Login) and self._is_current_password(token)):
-                self._revoke(self._token_callers.pop(token))
+        replaced = {
+            name for name, user in before.users.items()
+            if user.passwords and set(user.passwords).isdisjoint(self._passwords_of(name))
+        }  # fmt: skip
+        ended = self._find_ended(replaced)
+        for credential in ended:
+            self._revoke(self._token_callers.pop(credential))
         for caller in self._callers.values():
             self._apply_roles(caller)
         for caller in self._token_callers.values():
@@ -155,9 +175,23 @@ class Authenticator:
         guard.auth_required = self.enabled = is_switched_on or self.is_configured
         for callback in (*(self.on_switched if self.enabled != was_enabled else ()), *self.on_reloaded):
             callback()
-        if ends_logins or self.enabled != was_enabled:
+        if ends_logins or replaced or self.enabled != was_enabled:
             return True
+        if ended:       # a rotation rejects no request of another client
+            self._node.watches.close()
         return self.access.without_passwords() != before.without_passwords()
+
+    def _find_ended(self, replaced: Container[str]) -> list[_Credential]:
+        """Return the credentials in use that are no longer valid. The users in `replaced` have lost all passwords."""
+        ended: list[_Credential] = []
+        for each in self._token_callers.keys() - self.access.tokens.values():
+            if isinstance(each, _AnyPassword):
+                is_valid = each.user in self.access.users and each.user not in replaced
+            else:
+                is_valid = not isinstance(each, Token) and self._is_current_password(each)
+            if not is_valid:
+                ended.append(each)
+        return ended
 
     def _apply_roles(self, caller: Caller) -> None:
         assert caller.grants is not None, "every user has key permissions"
@@ -176,7 +210,7 @@ class Authenticator:
     def _passwords_of(self, name: str) -> tuple[str, ...]:
         return self.access.users.get(name, User()).passwords
 
-    def _is_current_password(self, login: _Login) -> bool:
+    def _is_current_password(self, login: _Login | _Password) -> bool:
         return login.stored in self._passwords_of(login.user)
 
     def _revoke(self, caller: Caller) -> None:
@@ -209,10 +243,12 @@ class Authenticator:
                 self._expiry_timer.cancel()
             self._expiry_timer = loop.call_at(due, self._expire_tokens)
 
-    def _seconds_left(self, token: Token | _Login, is_held: bool) -> float:
+    def _seconds_left(self, token: _Credential, is_held: bool) -> float:
         """Return the time until a token must be checked again; not positive if it has expired."""
         if isinstance(token, Token):
             return (token.ends_ms - self._node.time.unix_ms) / 1000 if token.ends_ms > 0 else math.inf
+        if not isinstance(token, _Login):
+            return math.inf
         if is_held:
             self.logins.use(token.id)
         return self.logins.ttl_ms / 4000 if self.logins.is_valid(token.id) else 0
@@ -301,10 +337,11 @@ class Authenticator:
                 return
         on_result(None, BAD_TOKEN)
 
-    def _caller_for_token(self, token: Token | _Login) -> Caller | None:
+    def _caller_for_token(self, token: _Credential) -> Caller | None:
         caller = self._token_callers.get(token)
         if caller is None and (user := self.caller_for(token.user)) is not None:
             caller = self._token_callers[token] = Caller(user.name, Grants(user.name), frozenset(), user.rate_limiter)
+            caller.has_password = isinstance(token, _Password)
             _copy_permissions(caller, user)
             self._check_expiry_within(self._seconds_left(token, is_held=False))
         return caller
@@ -314,15 +351,11 @@ class Authenticator:
         scheme, _, credential = credentials.partition(" ")
         self._by_password(credential.strip(), SEPARATORS[scheme.lower()], on_result)
 
-    def has_removed_password(self, credentials: str) -> bool:
-        """Return whether credentials that this node has accepted have a password that is no longer valid."""
-        scheme, _, credential = credentials.partition(" ")
-        if scheme.lower() not in SEPARATORS:
-            return False
-        candidates = split_credentials(
-            credential.strip(), SEPARATORS[scheme.lower()], self.access.users, self._name_lengths
-        )
-        return not any(self._is_verified(each[0], self._digest(*each)) for each in candidates)
+    def outlive_rotation(self, caller: Caller) -> Caller:
+        """Return the caller for a Redis connection, which stays valid if its password is removed but another stays."""
+        if caller.has_password and not caller.revoked:
+            return self._caller_for_token(_AnyPassword(caller.name)) or caller
+        return caller
 
     def _by_password(self, credential: str, separator: str, on_result: AuthCallback) -> None:
         candidates = split_credentials(credential, separator, self.access.users, self._name_lengths)
@@ -354,7 +387,7 @@ class Authenticator:
     def _check_password(self, name: str, password: str, on_result: AuthCallback) -> None:
         digest = self._digest(name, password)
         if self._is_verified(name, digest):
-            on_result(self.caller_for(name), "")
+            on_result(self._caller_for_token(_Password(name, self._verified[digest])), "")
         elif digest in self._pending:
             self._pending[digest].append(on_result)
         elif not self._take_place(name, digest):
@@ -391,7 +424,7 @@ class Authenticator:
             self._notify(name, digest, None, BUSY)
         elif not done.cancelled() and done.result() in current:
             self._verified[digest] = done.result()
-            self._notify(name, digest, self.caller_for(name), "")
+            self._notify(name, digest, self._caller_for_token(_Password(name, done.result())), "")
         elif not done.cancelled() and not set(current) <= set(hashes):
             for on_result in self._finish_check(name, digest):     # a new hash may be of this password
                 self._check_password(name, password, on_result)

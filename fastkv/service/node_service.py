@@ -124,7 +124,7 @@ class NodeService:
         self.shards.on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
         self.backup_reports = BackupReports(directory)
         node.add_admin_handler("backup_claim", self.backup_reports.claim)
-        self.cross_shard = CrossShardService(config, self.kv, self.shards, forwarder, self.authenticator)
+        self.cross_shard = CrossShardService(config, self.kv, self.shards, forwarder)
         self.access_upgrade = AccessUpgrade(config.auth, node, self.authenticator, self.shards)
         self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
 

@@ -12,8 +12,7 @@ READ_EVERYTHING = "read permission on '*' in every database"
 
 @dataclass(eq=False, slots=True)
 class Caller:
-    """The sender of a request. There is one object per user and per token, so permission changes take effect in place.
-    """
+    """The sender of a request. There is one object per user, password and token, so changes take effect in place."""
 
     name: str = ""
     """The user name, or empty if not authenticated."""
@@ -24,7 +23,9 @@ class Caller:
     rate_limiter: RateLimiter | None = None
     """The user's rate limiter. None means unlimited."""
     revoked: bool = False
-    """Whether the user was removed, or the token was removed or has expired."""
+    """Whether the user, the password or the token was removed, or the token has expired."""
+    has_password: bool = False
+    """Whether it has authenticated with one particular password."""
     read_ranges: tuple[object, ...] | None = None
     """What a user's `grants` let it read, to detect a change."""
 

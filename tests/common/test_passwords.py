@@ -9,7 +9,7 @@ import pytest
 
 from fastkv.api.etcd import errors
 from fastkv.chaos.local.polling import eventually
-from fastkv.errors import ChangeRefused, Unauthenticated
+from fastkv.errors import ChangeRefused, PermissionDenied, Unauthenticated
 from tests.api.etcd.client import error_of, etcd_client, log_in
 from tests.cli.in_process import run
 from tests.framework.apis import Binary, Http, Redis, every_api
@@ -64,10 +64,10 @@ def test_both_passwords_work_until_the_old_one_is_removed(secure, tool):
         for client in with_new:
             assert client.get("a/k") == b"v"
         for client in with_old:
-            if isinstance(client, Binary | Redis):      # the others send credentials with each request
+            if isinstance(client, Redis):       # as in Redis
                 assert client.get("a/k") == b"v"
             else:
-                with pytest.raises(Unauthenticated):
+                with pytest.raises((Unauthenticated, PermissionDenied)):
                     client.get("a/k")
             with pytest.raises(Unauthenticated), type(client)(other, old) as connecting:
                 connecting.get("a/k")

@@ -40,7 +40,7 @@ def test_a_user_outlives_its_token_and_is_not_a_later_user_of_that_name(secure):
     node = secure.leader()
     with binary_client(node, "former") as by_token, binary_client(node, Login("former", PASSWORD)) as by_password:
         change([node], remove="token", name="former")
-        with pytest.raises(PermissionDenied, match=r"'a/k' \(the user or token was removed, or the token has expired"):
+        with pytest.raises(PermissionDenied, match=r"'a/k' \(the user, password or token was removed, or the token"):
             by_token.get("a/k")
         by_password.get("a/k")
         change([node], remove="user", name="former")

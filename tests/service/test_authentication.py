@@ -49,7 +49,7 @@ def test_a_restarted_node_does_not_reject_credentials_that_may_be_in_its_log(mon
         for credentials, certificate_name in (basic("bob", "new"), ""), ("Bearer new.token", ""), ("", "bob"):
             assert await ask(users, credentials, certificate_name) == (None, authentication.USERS_NOT_LOADED)
         assert (await ask(users))[1].startswith("authentication required")
-        assert (await ask(users, basic("alice", PASSWORD)))[0] is users.caller_for("alice")
+        assert (await ask(users, basic("alice", PASSWORD)))[0].name == "alice"
         users.close()
 
     asyncio.run(scenario())
@@ -107,7 +107,8 @@ def test_a_password_that_is_removed_during_its_check_is_refused(monkeypatch: pyt
         await asyncio.sleep(0)
         users._node.guard.document = AuthDocument({"web": User((new,))}).encode()  # type: ignore[misc]
         users.reload()
-        assert await asyncio.gather(*asking) == [(None, BAD_PASSWORD), (users.caller_for("web"), "")]
+        refused, (caller, reason) = await asyncio.gather(*asking)
+        assert (refused, caller.name, reason) == ((None, BAD_PASSWORD), "web", "")
         users.close()
 
     asyncio.run(scenario())
@@ -159,7 +160,8 @@ def test_a_password_that_is_set_during_a_check_decides_it(new: str, reason: str)
         asking = asyncio.create_task(ask(users, basic("alice", PASSWORD)))
         await asyncio.sleep(0)
         users.access = known_users({"set": "user", "name": "alice", "password": hash_password(new)})
-        assert await asking == (None if reason else users.caller_for("alice"), reason)
+        caller, found = await asking
+        assert (caller and caller.name, found) == (None if reason else "alice", reason)
         users.close()
 
     asyncio.run(scenario())

@@ -43,7 +43,7 @@ cdef str quote(bytes key):
 cdef bytes message(caller, str problem):
     cdef str user = f"user {caller.name!r}" if caller.name else "an unauthenticated client"
     if caller.revoked:
-        problem += " (the user or token was removed, or the token has expired)"
+        problem += " (the user, password or token was removed, or the token has expired)"
     return f"permission denied: {user} {problem}; nothing was done".encode()
 
 

@@ -433,5 +433,5 @@ class Session:
         identify(credentials, on_result)
         caller, reason = await found
         if caller is not None:
-            self.set_caller(caller)
+            self.set_caller(self.service.authenticator.outlive_rotation(caller))
         return reason

@@ -10,7 +10,6 @@ from fastkv._core.operations import KeyAccess
 from fastkv.config import NodeConfig
 from fastkv.errors import Moved, PermissionDenied, Unavailable
 from fastkv.model.shard_map import ALL_SLOTS, Shard, slot_of_range
-from fastkv.service.authentication import Authenticator
 from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
 from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import RangeDeletion
@@ -30,16 +29,9 @@ class CrossShardService:
     """Executes a client's request on each shard, with that client's permissions. Works in an ordinary cluster too."""
 
     def __init__(
-        self,
-        config: NodeConfig,
-        kv: KeyValueService,
-        shards: ShardService,
-        forwarder: Forwarder | None,
-        authenticator: Authenticator,
+        self, config: NodeConfig, kv: KeyValueService, shards: ShardService, forwarder: Forwarder | None
     ) -> None:
         self._limits = config.limits
-        self._may_vouch = config.tls.enabled
-        self._authenticator = authenticator
         self._kv = kv
         self._shards = shards
         self._forwarder = forwarder
@@ -57,10 +49,6 @@ class CrossShardService:
         return self._remote_access(identity, shard)
 
     def _remote_access(self, identity: Identity, shard: Shard) -> RemoteAccess:
-        """Name the user of a connection that has outlived its password, which the other shard would refuse."""
-        may_vouch = self._may_vouch and identity.is_user and not identity.caller.revoked
-        if may_vouch and self._authenticator.has_removed_password(identity.credentials.decode("latin-1")):
-            identity = Identity(identity.caller, b"")
         return RemoteAccess(self._forwarder, shard.within([self._shards.local.node.sites.own]), identity)
 
     def owner_of(self, slot: int, identity: Identity) -> RemoteAccess:
