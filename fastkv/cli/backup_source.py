@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.client_factory import client_tls, credentials
+from fastkv.cli.client_factory import client_tls, credentials, trusted_network
 from fastkv.cli.node_status import fetch_statuses, query_endpoints
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
@@ -45,7 +45,7 @@ def fetch_backup[T](
     """
     settings = Settings(
         connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=client_tls(),
-        client_id=RESERVE_CLIENT_ID,
+        trusted_network=trusted_network(), client_id=RESERVE_CLIENT_ID,
     )  # fmt: skip
     settings = replace(settings, credentials=credentials())
     failures: dict[str, FastKVError] = {}

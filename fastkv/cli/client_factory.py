@@ -34,6 +34,12 @@ def client_tls() -> ClientTls | None:
         raise click.UsageError(f"cannot load a certificate from --ca, --cert or --key: {reason}") from None
 
 
+def trusted_network() -> bool:
+    """Return whether --trusted-network or FASTKV_TRUSTED_NETWORK is set."""
+    context = click.get_current_context(silent=True)
+    return bool(context and context.meta.get("fastkv.trusted_network"))
+
+
 def credentials() -> bytes:
     """Read credentials from the environment, a file or a prompt; never from arguments, which any process can see."""
     user, password, token = os.environ.get("FASTKV_USER", ""), _secret("PASSWORD"), _secret("ACCESS_TOKEN")
@@ -70,7 +76,7 @@ def _read_secret(file: Path) -> str:
 
 
 def loadgen_options() -> dict[str, Any]:
-    """Return the `tls` and `credentials` arguments for the load generator."""
+    """Return the `tls`, `credentials` and `trusted_network` arguments for the load generator."""
     from fastkv.loadgen.tls import LoadTls
 
     tls = client_tls()      # validates the certificate files
@@ -78,7 +84,8 @@ def loadgen_options() -> dict[str, Any]:
     ca, cert, key = (meta.get(f"fastkv.{name}") or "" for name in ("ca_file", "cert_file", "key_file"))
     if ca == SYSTEM_CA:
         ca = ssl.get_default_verify_paths().cafile or ""
-    return {"tls": LoadTls(ca, cert, key) if tls else None, "credentials": credentials()}
+    load_tls = LoadTls(ca, cert, key) if tls else None
+    return {"tls": load_tls, "credentials": credentials(), "trusted_network": trusted_network()}
 
 
 def selected_db() -> int | None:
@@ -92,10 +99,14 @@ def connect(endpoints: str, **options: Any) -> Client:
     """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
-    return connect_client(endpoints, use_reserve=True, **{"db": selected_db(), "tls": client_tls() or False, **options})
+    options = {"db": selected_db(), "tls": client_tls() or False, "trusted_network": trusted_network(), **options}
+    return connect_client(endpoints, use_reserve=True, **options)
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:
     """Return an asyncio client."""
     options.setdefault("db", selected_db())
-    return AsyncClient(endpoints, tls=client_tls() or False, credentials=credentials(), use_reserve=True, **options)
+    return AsyncClient(
+        endpoints, tls=client_tls() or False, credentials=credentials(), trusted_network=trusted_network(),
+        use_reserve=True, **options,
+    )  # fmt: skip

@@ -66,6 +66,7 @@ HINTS = {
     "VALUE_TOO_LARGE": "split the value across keys, or raise limits.value_bytes on every node (docs/configuration.md)",
     "UNSUPPORTED": "`fastkv cluster status` shows each node's release; compare it with `fastkv version`",
     "UNAUTHENTICATED": "set FASTKV_USER=NAME to be prompted for a password, or set FASTKV_ACCESS_TOKEN",
+    "TLS_REQUIRED": "",
     "PERMISSION_DENIED": "`fastkv role list` shows each role's permissions, and `fastkv user list` each user's roles",
     # certificates, membership and conflicts
     "CERTIFICATE_EXISTS": "",

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from fastkv.cli.client_factory import client_tls, credentials
+from fastkv.cli.client_factory import client_tls, credentials, trusted_network
 from fastkv.cli.node_status import connect_timeout
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.connection import Reply
@@ -88,7 +88,7 @@ def send_admin(node: Identity, request: dict[str, Any], timeout_s: float) -> Non
 def _settings(timeout_s: float, cluster: str) -> Settings:
     return Settings(
         connect_timeout_s=connect_timeout(timeout_s), cluster=cluster, credentials=credentials(), tls=client_tls(),
-        client_id=RESERVE_CLIENT_ID,
+        trusted_network=trusted_network(), client_id=RESERVE_CLIENT_ID,
     )  # fmt: skip
 
 

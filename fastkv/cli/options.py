@@ -138,11 +138,15 @@ _tls_options = (
         "--key", "key_file", metavar="FILE", envvar="FASTKV_CERT_KEY", show_envvar=True, expose_value=False,
         callback=store_in_context, help="The client certificate's private key, if it is in a separate file.",
     ),
+    click.option(
+        "--trusted-network", is_flag=True, envvar="FASTKV_TRUSTED_NETWORK", show_envvar=True, expose_value=False,
+        callback=store_in_context, help="Send passwords and tokens without TLS, even beyond loopback.",
+    ),
 )  # fmt: skip
 
 
 def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --ca, --cert and --key, which `client_factory` reads."""
+    """Add --ca, --cert, --key and --trusted-network, which `client_factory` reads."""
     for option in reversed(_tls_options):
         command = option(command)
     return command

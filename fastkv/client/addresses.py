@@ -1,5 +1,6 @@
 """Parsing of node addresses: `host:port`, `[v6]:port`, and lists of them."""
 
+import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -8,6 +9,7 @@ from fastkv.support.redaction import quote, redact
 
 DEFAULT_PORT = 9001
 DEFAULT_ENDPOINT = f"localhost:{DEFAULT_PORT}"
+_LOOPBACK = re.compile(r"localhost\.?|::1|127(\.\d+){1,3}", re.IGNORECASE)
 
 
 class Address(NamedTuple):
@@ -22,7 +24,7 @@ class Address(NamedTuple):
     @property
     def is_loopback(self) -> bool:
         """Whether the host means the machine on which the address is used."""
-        return self.host.lower().removesuffix(".") in ("localhost", "::1") or self.host.startswith("127.")
+        return bool(_LOOPBACK.fullmatch(self.host))
 
     @classmethod
     def parse(cls, text: str) -> Address:

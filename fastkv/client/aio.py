@@ -12,7 +12,13 @@ from fastkv.client.batch_sender import BatchWriter
 from fastkv.client.bulk_writes import BulkWriter, delete_individually, normalize_pairs
 from fastkv.client.coalescing import SMALL_BYTES, unwrap_item, unwrap_revision
 from fastkv.client.connection import Reply
-from fastkv.client.environment import credentials_from_env, db_from_env, endpoints_from_env, tls_from_env
+from fastkv.client.environment import (
+    credentials_from_env,
+    db_from_env,
+    endpoints_from_env,
+    tls_from_env,
+    trusted_network_from_env,
+)
 from fastkv.client.leases import LeaseMixin
 from fastkv.client.marshalling import (
     check_if_revision,
@@ -94,11 +100,13 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         user: The user name, for password authentication.
         password: The password of `user`.
         token: An access token, instead of `user` and `password`.
+        trusted_network: If True, send a password or token without `tls` to any address. Otherwise, that raises
+            `Unauthenticated` unless the address is loopback.
         follow_leader: If False, use only the given endpoints, and so one shard. This is for tools that inspect a node.
         exactly_once: If True, open a session before the first write, so that a write whose response is lost can be
             resent and is applied only once. If False, such a write raises `OutcomeUnknown`.
-        from_env: If True, take the endpoints, `db`, `tls`, `cert` and the credentials from the command line's
-            `FASTKV_…` environment variables, unless they are given as arguments.
+        from_env: If True, take the endpoints, `db`, `tls`, `cert`, `trusted_network` and the credentials from the
+            command line's `FASTKV_…` environment variables, unless they are given as arguments.
         use_reserve: If True, connect even to a node that has reached `limits.connections`, if the user has an
             administrative permission. This is for administrative tools, because the reserve is small.
 
@@ -126,6 +134,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         user: str = "",
         password: str = "",
         token: str = "",
+        trusted_network: bool = False,
         follow_leader: bool = True,
         exactly_once: bool = True,
         from_env: bool = False,
@@ -137,6 +146,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             db = db_from_env() if from_env else 0
         if from_env:
             tls, cert = tls_from_env(tls, cert)
+            trusted_network = trusted_network or trusted_network_from_env()
             if not (credentials or user or password or token):
                 credentials = credentials_from_env()
         settings = Settings(
@@ -146,6 +156,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             cluster=cluster,
             credentials=text_bytes(credentials, "credentials") or encode_credentials(user, password, token),
             tls=create_client_tls(tls, cert),
+            trusted_network=trusted_network,
             follow_leader=follow_leader,
             db=db,
             client_id=RESERVE_CLIENT_ID if use_reserve else ROUTING_CLIENT_ID if follow_leader else PINNED_CLIENT_ID,

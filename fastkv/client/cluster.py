@@ -29,6 +29,7 @@ from fastkv.client.backoff import Backoff
 from fastkv.client.concurrency_limit import ConcurrencyLimiter, Slot
 from fastkv.client.connection import Connection, Reply
 from fastkv.client.dialer import Dialer
+from fastkv.client.plaintext import TlsRequired
 from fastkv.client.retry import RETRYABLE_STATUSES, AttemptResult, RetryState
 from fastkv.client.settings import Settings
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
@@ -407,11 +408,13 @@ class Cluster:
             self._adopt(self._owned(await self._dialer.first(candidates, expected)))
         except AllFailed as failed:
             self.on_unreachable()
-            for error in failed.errors:
-                if isinstance(error, _PERMANENT_ERRORS):
+            reasons = list(zip(candidates, failed.errors, strict=True))
+            for node, error in reasons:
+                # An endpoint on loopback may return, even if the addresses that it has announced need TLS.
+                is_avoidable = isinstance(error, TlsRequired) and node not in self.endpoints
+                if isinstance(error, _PERMANENT_ERRORS) and not is_avoidable:
                     return error
             # A stale address may lead to another cluster while our own nodes restart.
-            reasons = list(zip(candidates, failed.errors, strict=True))
             intended = [error for node, error in reasons if node not in self.fallbacks]
             foreign = [error for error in intended if isinstance(error, WrongCluster)]
             if len(foreign) == len(candidates):
@@ -447,7 +450,7 @@ class Cluster:
         for address in node.addresses:
             try:
                 connection = await self._open(address, cluster)
-            except (OSError, WrongCluster) as error:
+            except (OSError, WrongCluster, TlsRequired) as error:
                 errors.append(error)
                 continue
             if node.node_id in ("", connection.hello.node_id):

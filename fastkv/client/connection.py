@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, cast
 from fastkv.client.addresses import Address
 from fastkv.client.fork_safety import close_after_fork
 from fastkv.client.keepalive import Keepalive
+from fastkv.client.plaintext import has_password, require_loopback
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
 from fastkv.client.timer import Timer
@@ -117,6 +118,7 @@ class Connection(asyncio.BufferedProtocol):
         self._on_silent = on_silent
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
+        self._peer_host = ""
         self._last_id = 0
         self._pending: dict[int, PendingRequest] = {}
         self._batches: list[tuple[Batch, PendingRequest]] = []
@@ -158,7 +160,8 @@ class Connection(asyncio.BufferedProtocol):
         requests fail with ConnectionLostError so that they can be resent.
 
         Raises OSError or TimeoutError if the node does not respond, ProtocolError if it is not a fastkv node, and
-        Unsupported, WrongCluster, Unauthenticated, Unavailable or Overloaded if it rejects the client.
+        Unsupported, WrongCluster, Unauthenticated, Unavailable or Overloaded if it rejects the client. Raises
+        TlsRequired instead of exposing the credentials.
         """
         connection: Connection | None = None
         context = settings.tls.context() if settings.tls else None
@@ -199,7 +202,15 @@ class Connection(asyncio.BufferedProtocol):
         host, port = peer[:2]
         return host, port
 
+    def _require_privacy(self) -> None:
+        """Raise TlsRequired if others may be able to read a secret on this connection."""
+        if not (self._settings.tls or self._settings.trusted_network):
+            require_loopback(self.address, self._peer_host)
+
     async def _handshake(self) -> None:
+        self._peer_host = self.peer_address[0]
+        if self._settings.credentials:
+            self._require_privacy()
         version = DATABASE_MIN_VERSION if self._db else CLIENT_VERSION
         hello = encode_hello_body(
             CLIENT_ROLE, self._settings.client_id, self._settings.cluster, self._settings.credentials, version=version
@@ -247,6 +258,8 @@ class Connection(asyncio.BufferedProtocol):
         A cancelled request that is still unsent is never sent, and a late response to it is ignored.
         """
         self._check(len(body))
+        if opcode == Opcode.ADMIN and has_password(body):
+            self._require_privacy()
         if db is None:
             db = self._db if self._db and opcode not in _WITHOUT_DATABASE else 0
         else:

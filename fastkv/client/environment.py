@@ -8,6 +8,7 @@ from fastkv.client.tls import ClientCert, ClientTls, TlsOption, encode_credentia
 
 SYSTEM_CA = "system"
 """The value of FASTKV_CA or `--ca` that selects the system trust store."""
+_TRUE, _FALSE = ("1", "true", "t", "yes", "y", "on"), ("", "0", "false", "f", "no", "n", "off")
 
 
 def endpoints_from_env() -> str:
@@ -38,6 +39,14 @@ def tls_from_env(
             raise ValueError("FASTKV_CERT requires FASTKV_CA to verify the nodes")
         cert = (cert_file, key_file) if key_file else cert_file
     return tls, cert
+
+
+def trusted_network_from_env() -> bool:
+    """Return FASTKV_TRUSTED_NETWORK, or False. Raises ValueError unless the command line would accept it."""
+    text = os.environ.get("FASTKV_TRUSTED_NETWORK", "").strip().lower()
+    if text not in (*_TRUE, *_FALSE):
+        raise ValueError(f"FASTKV_TRUSTED_NETWORK must be true or false, got {text!r}")
+    return text in _TRUE
 
 
 def credentials_from_env() -> bytes:

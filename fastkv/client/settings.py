@@ -39,6 +39,8 @@ class Settings:
     credentials: bytes = field(default=b"", repr=False)
     tls: ClientTls | None = None
     """The source of TLS contexts, or None for plaintext."""
+    trusted_network: bool = False
+    """Whether a password or token may be sent beyond loopback without TLS."""
     follow_leader: bool = True
     """Whether to switch to the leader. If False, only the endpoints are used, and followers forward requests."""
     db: int = 0

@@ -16,6 +16,7 @@ from fastkv._core.loadgen.generator import drive
 from fastkv._core.loadgen.redis_workload import RedisGenerator, RedisWorkload
 from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address, parse_endpoints
+from fastkv.client.plaintext import require_loopback
 from fastkv.loadgen.redis import redis_handshake
 from fastkv.loadgen.tls import LoadTls, TlsSocket
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
@@ -41,12 +42,13 @@ MIXES: dict[str, tuple[dict[str, float], Literal["uniform", "zipfian", "latest"]
 
 
 def connect(
-    address: Address, tls: LoadTls | None = None, credentials: bytes = b"", workload: Workload | None = None
-) -> socket.socket | TlsSocket:
+    address: Address, tls: LoadTls | None = None, credentials: bytes = b"", workload: Workload | None = None, *,
+    trusted_network: bool = False,
+) -> socket.socket | TlsSocket:  # fmt: skip
     """Connect, perform the handshake of the workload's protocol, and return a non-blocking socket.
 
     Raises ConnectionError with the server's message if the handshake is refused, and another OSError if the server is
-    unreachable.
+    unreachable. Raises TlsRequired instead of exposing the credentials.
     """
     connected = socket.create_connection(address, timeout=HELLO_TIMEOUT_S)
     client: socket.socket | TlsSocket = connected
@@ -55,6 +57,8 @@ def connect(
         if tls is not None:
             connected.settimeout(None)      # OpenSSL needs a blocking socket for the handshake
             client = TlsSocket(connected, tls)
+        elif credentials and not trusted_network:
+            require_loopback(address, connected.getpeername()[0])
         if isinstance(workload, RedisWorkload):
             redis_handshake(client, credentials, stale=workload.stale, db=workload.db)
         else:
@@ -92,6 +96,7 @@ def run(
     on_progress: Callable[[int], object] | None = None,
     tls: LoadTls | None = None,
     credentials: bytes = b"",
+    trusted_network: bool = False,
 ) -> dict[str, Any]:
     """Run `count` operations, or stop after `max_seconds`.
 
@@ -109,7 +114,7 @@ def run(
     with ExitStack() as opened:
         sockets: list[socket.socket | TlsSocket] = []
         for address in islice(cycle(parse_endpoints(endpoints)), connections):
-            sockets.append(connect(address, tls, credentials, workload))
+            sockets.append(connect(address, tls, credentials, workload, trusted_network=trusted_network))
             opened.callback(sockets[-1].close)
         return drive(
             sockets, workload, depth=depth, count=count, rate=rate, max_seconds=max_seconds, seed=seed,
@@ -130,10 +135,11 @@ def fill(
     on_progress: Callable[[int], object] | None = None,
     tls: LoadTls | None = None,
     credentials: bytes = b"",
+    trusted_network: bool = False,
 ) -> dict[str, Any]:
     """Write every key once, in order."""
     inserts = Workload({"insert": 1.0}, keys=0, key_bytes=key_bytes, value_bytes=value_bytes, db=db)
     return run(
         endpoints, inserts, connections=connections, depth=depth, count=keys, max_seconds=max_seconds,
-        on_progress=on_progress, tls=tls, credentials=credentials,
+        on_progress=on_progress, tls=tls, credentials=credentials, trusted_network=trusted_network,
     )  # fmt: skip

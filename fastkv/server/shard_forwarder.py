@@ -208,6 +208,7 @@ class ShardForwarder:
             cluster=shard,
             credentials=credentials,
             tls=tls,
+            trusted_network=self._config.security.insecure,
         )
         route = self._routes[key] = _Route(Cluster([], settings))
         return route

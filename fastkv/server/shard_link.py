@@ -28,6 +28,7 @@ def _read_settings(config: NodeConfig, cluster: str) -> Settings:
         connect_timeout_s=TIMEOUT_S, cluster=cluster, client_id=RESERVE_CLIENT_ID,
         credentials=encode_credentials(shards.user, password, "") if password else b"",
         tls=ClientTls(True if tls.ca == OFF else tls.ca, (tls.cert, tls.key)) if tls.enabled else None,
+        trusted_network=config.security.insecure,
     )  # fmt: skip
 
 

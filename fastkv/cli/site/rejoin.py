@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from fastkv.cli.client_factory import client_tls, credentials
+from fastkv.cli.client_factory import client_tls, credentials, trusted_network
 from fastkv.cli.node_identity import Identity, send_admin
 from fastkv.cli.site.survey import Cluster, Report, is_serving, most_advanced, polls, site_of, sites_of
 from fastkv.errors import ChangeRefused, OutcomeUnknown, Timeout
@@ -62,7 +62,7 @@ def _save(cluster: Cluster, node: Identity, file: Path, report: Report) -> int:
     partial = file.with_name(file.name + ".partial")
     client = RespClient(
         str(node.address), cluster.timeout_s, cluster=cluster.name, tls=client_tls(), credentials=credentials(),
-        finds_members=False,
+        trusted_network=trusted_network(), finds_members=False,
     )  # fmt: skip
     with client, partial.open("wb") as out:
         summary = download_rdb(client, out, lambda nbytes: None, target=None, lost_keys=True)

@@ -102,6 +102,7 @@ def parse_url(text: str) -> RedisUrl:
     """Parse an address, and take missing passwords from the environment. Raises BadImportError."""
     scheme, parts, pairs, tls_port = _split(text)
     options = _name_options(pairs)
+    states_transport = bool(scheme) or "ssl" in options
     tls = _boolean("ssl", options.pop("ssl")) if "ssl" in options else scheme == "rediss"
     if scheme == ("unix" if tls else "rediss"):
         raise _invalid("the option ssl contradicts the scheme")
@@ -117,7 +118,7 @@ def parse_url(text: str) -> RedisUrl:
     db = _database(path) if path else None
     username, password = options.pop("username", None), options.pop("password", None)
     password = password or os.environ.get("REDISCLI_AUTH") or os.environ.get("VALKEYCLI_AUTH")
-    return RedisUrl(
+    url = RedisUrl(
         address,
         tls,
         db=_database(options.pop("db")) if "db" in options else db,     # as in redis-py, go-redis and Lettuce
@@ -128,10 +129,14 @@ def parse_url(text: str) -> RedisUrl:
         protocol=_protocol(options.pop("protocol")) if "protocol" in options else None,
         options=options,
     )
+    has_secret = url.password or url.username or url.sentinel_password      # a lone name is tried as a password
+    if has_secret and not states_transport and isinstance(address, Address) and not address.is_loopback:
+        raise _invalid("the password would be sent without TLS: write rediss://, or redis:// on a trusted network")
+    return url
 
 
 def _split(text: str) -> tuple[str, SplitResult, list[tuple[str, str]], int]:
-    """Return the scheme, the parts, the options, and the default port with TLS."""
+    """Return the scheme (empty if there is none), the parts, the options, and the default port with TLS."""
     text = re.sub(r"""^(["'])(.*)\1$""", r"\2", text.strip())      # some readers of environment files keep quotes
     pairs, tls_port = [], DEFAULT_PORT
     if match := _SCHEME.match(text):
@@ -141,7 +146,7 @@ def _split(text: str) -> tuple[str, SplitResult, list[tuple[str, str]], int]:
     elif re.match(r"[^,]*(\s|:/)", text):
         raise _invalid(f"{FORM}, and nothing else")
     else:       # .NET and Azure append options: HOST:PORT,ssl=True
-        scheme, (rest, *others) = "redis", re.split(r",\s*(?=\w+=)", text.rstrip(","))
+        scheme, (rest, *others) = "", re.split(r",\s*(?=\w+=)", text.rstrip(","))
         pairs = [(name, value) for name, _, value in (other.partition("=") for other in others)]
         tls_port = DOTNET_TLS_PORT
     try:

@@ -12,6 +12,7 @@ from typing import Any, Self
 from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.advertised import Location, ShardAddresses, shard_addresses, usable_nodes
+from fastkv.client.plaintext import TlsRequired, require_loopback
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.client.tls import ClientTls
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
@@ -133,6 +134,7 @@ class RespClient:
         cluster: str = "",
         tls: ClientTls | None = None,
         credentials: bytes = b"",
+        trusted_network: bool = False,
         finds_members: bool = True,
     ) -> None:
         self._cluster = cluster
@@ -142,6 +144,7 @@ class RespClient:
         self._timeout_s = timeout_s
         self._tls = tls
         self._credentials = credentials
+        self._trusted_network = trusted_network
         self._endpoints = endpoints
         self._clients: dict[int, Client] = {}
         self._clients_lock = threading.Lock()
@@ -176,7 +179,7 @@ class RespClient:
             if db not in self._clients:
                 self._clients[db] = Client(
                     self._endpoints, timeout=self._timeout_s, tls=self._tls or False, credentials=self._credentials,
-                    db=db, cluster=self._cluster,
+                    trusted_network=self._trusted_network, db=db, cluster=self._cluster,
                 )  # fmt: skip
             return self._clients[db]
 
@@ -226,7 +229,7 @@ class RespClient:
         for address in dict.fromkeys(addresses[first:] + addresses[:first] + fallbacks):
             try:
                 return self._open(shard, address)
-            except (OSError, Interrupted) as error:
+            except (OSError, Interrupted, TlsRequired) as error:
                 self._disconnect(shard)
                 causes.append(f"{address}: {error}")
         raise Interrupted("; ".join(causes))
@@ -262,6 +265,8 @@ class RespClient:
         stream.settimeout(self._timeout_s + PASSWORD_CHECK_S)
         connection = self._connections[threading.get_ident(), shard.name] = Connection(stream)
         if self._credentials:
+            if self._tls is None and not self._trusted_network:
+                require_loopback(address, stream.getpeername()[0])
             try:
                 connection.call("AUTH", *auth_arguments(self._credentials))
             except ReplyError:
