@@ -352,7 +352,8 @@ class PostgresSettings:
         AUTO,
         Rule(
             str,
-            "libpq's `sslmode`. `auto`: as libpq is configured, otherwise `prefer`.",
+            "libpq's `sslmode`. `auto`: as libpq is configured, but beyond loopback, `verify-full` replaces `prefer` "
+            "and `allow`.",
             choices=(AUTO, "disable", "allow", "prefer", "require", "verify-ca", "verify-full"),
         ),
     )

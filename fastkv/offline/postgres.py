@@ -93,8 +93,11 @@ def check_at_start(
     """Raise DataElsewhere if the tables have data that the node lacks, and cannot get from other members.
 
     `meta` is that of the store, with the newest membership in the log. `last_index` is the log's last entry.
+    Raises ConnectionError if the node is empty and the server unreachable: it might serve in place of a lost cluster.
     """
     if not last_index and not directory.joins:
+        if not config.cluster.join and (cause := mirror.check_access()):
+            raise ConnectionError(f"a node without data must first check that its tables are empty: {cause}")
         if not must_join(config, mirror):
             return
         directory.record_join()      # it must never bootstrap an empty cluster in place of the old one

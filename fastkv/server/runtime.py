@@ -75,7 +75,7 @@ EXIT_FAILED = 1
 EXIT_BROKEN = 70
 """The exit status after an invariant violation or a disk failure."""
 EXIT_TEMPFAIL = 75
-"""The exit status if the listen address or its name does not exist yet. See EX_TEMPFAIL in sysexits(3)."""
+"""The exit status if the listen address, its name or PostgreSQL is not available yet: EX_TEMPFAIL of sysexits(3)."""
 RESTART = -1
 """Instead of an exit status: the process replaces itself with a new one."""
 
@@ -104,7 +104,7 @@ def run(config: NodeConfig) -> int:
         log.critical("%s", error, extra={"code": error.code})
     except OSError as error:
         log.critical("cannot start: %s", error)
-        if isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL:
+        if isinstance(error, socket.gaierror | ConnectionError) or error.errno == errno.EADDRNOTAVAIL:
             return EXIT_TEMPFAIL
     return EXIT_FAILED
 

@@ -16,7 +16,7 @@ from typing import Any
 import psycopg
 from psycopg import pq, sql
 
-from fastkv.config import OFF, PostgresSettings
+from fastkv.config import OFF, PostgresSettings, is_loopback
 from fastkv.config.settings import AUTO
 from fastkv.kv.store import StoreUnavailable
 
@@ -46,6 +46,11 @@ _REJECTED = re.compile(
     "for|not permitted to log in|unsupported startup parameter|SSL (was )?required|certificate|invalid connection "
     "parameters|cannot read storage.postgres.password_file"
 )
+_TLS_FAILED = re.compile("SSL (was )?required|certificate")
+_TLS_ADVICE = (
+    "set PGSSLROOTCERT to the server's CA, or set storage.postgres.ssl_mode to `require` to skip the verification or "
+    "to `disable` on a trusted network"
+)
 
 
 def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
@@ -65,7 +70,7 @@ def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
 
 def _open(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
     """Open a connection in autocommit mode. Unset parameters come from libpq's environment variables."""
-    given = {option.keyword.decode(): option.val for option in pq.Conninfo.get_defaults() if option.val}
+    given = {option.keyword.decode(): os.fsdecode(option.val) for option in pq.Conninfo.get_defaults() if option.val}
     defaults = {"connect_timeout": CONNECT_TIMEOUT_S, "application_name": f"fastkv {node_id}"}
     optional: dict[str, Any] = {name: value for name, value in defaults.items() if name not in given}
     try:
@@ -75,7 +80,7 @@ def _open(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
             dbname=settings.database,
             user=settings.user,
             password=_password(settings),
-            sslmode=None if settings.ssl_mode == AUTO else settings.ssl_mode,
+            sslmode=_ssl_mode(settings, given),
             tcp_user_timeout=TCP_USER_TIMEOUT_MS,
             client_encoding="UTF8",
             autocommit=True,
@@ -88,6 +93,16 @@ def _open(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
         f"PostgreSQL at {settings.location}: invalid connection parameters: check that the password is UTF-8 text "
         "without a NUL character, and check the PG* environment variables"
     )
+
+
+def _ssl_mode(settings: PostgresSettings, given: dict[str, str]) -> str:
+    """Return libpq's `sslmode`. `auto` replaces its fallback to plain text, unless the server is on this machine."""
+    if settings.ssl_mode != AUTO:
+        return settings.ssl_mode
+    hosts = given.get("hostaddr", settings.host).split(",")
+    is_local = all(host.startswith(("/", "@")) or is_loopback(host) for host in hosts)
+    mode = given.get("sslmode", "prefer")
+    return "verify-full" if mode in ("allow", "prefer") and not is_local else mode
 
 
 def is_rejection(error: StoreUnavailable) -> bool:
@@ -151,4 +166,6 @@ def translate_errors(settings: PostgresSettings) -> Iterator[None]:
         text = str(error).strip().partition("\n")[0] or type(error).__name__
         if isinstance(error, psycopg.Error) and error.diag.message_hint:
             text += f" ({error.diag.message_hint})"     # only the hint mentions a full disk
+        if settings.ssl_mode == AUTO and _TLS_FAILED.search(text):
+            text += f"; {_TLS_ADVICE}"
         raise StoreUnavailable(f"PostgreSQL at {settings.location}: {text}") from error

@@ -33,6 +33,7 @@ class Server:
 
     def __init__(self) -> None:
         self.port = free_ports(1)[0]
+        self._hosts = "127.0.0.1"
         self._directory = Path(tempfile.mkdtemp(prefix="fastkv-postgres-"))
         self._owner = pwd.getpwnam(USER) if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
         os.chown(self._directory, self._owner.pw_uid, self._owner.pw_gid)
@@ -43,9 +44,31 @@ class Server:
         with self.connect(dbname="postgres", autocommit=True) as connection:
             connection.execute("CREATE DATABASE fastkv")
 
-    def start(self) -> None:
-        """Start the server and wait until it accepts connections."""
-        options = f"-c port={self.port} -c listen_addresses=127.0.0.1 -c unix_socket_directories="
+    def listen_on(self, address: str) -> None:
+        """Also accept clients at another address of this machine."""
+        self.stop()
+        self._hosts += f",{address}"
+        with (self._directory / "data" / "pg_hba.conf").open("a") as rules:
+            rules.write(f"host all all {address}/32 scram-sha-256\n")
+        self.start()
+
+    @contextmanager
+    def encrypted(self, certificate: Path) -> Iterator[None]:
+        """Offer TLS during the block. The key is next to the certificate."""
+        for suffix in (".crt", ".key"):
+            copy = shutil.copy(certificate.with_suffix(suffix), self._directory / "data" / f"server{suffix}")
+            os.chown(copy, self._owner.pw_uid, self._owner.pw_gid)
+        self.stop()
+        self.start("-c ssl=on")
+        try:
+            yield
+        finally:
+            self.stop()
+            self.start()
+
+    def start(self, more: str = "") -> None:
+        """Start the server with `more` options, and wait until it accepts connections."""
+        options = f"-c port={self.port} -c listen_addresses={self._hosts} -c unix_socket_directories= {more}"
         self._run("pg_ctl", "start", "--wait", "--silent", f"--log={self._directory}/log", f"--options={options}")
 
     def stop(self) -> None:

@@ -124,14 +124,13 @@ def test_the_advice_of_check_repairs_the_tables(server: Server, tmp_path: Path, 
         until_shown(server, [node], {"key": "1"})
 
 
-def test_a_node_starts_while_the_server_is_down(server: Server, tmp_path: Path) -> None:
-    with Cluster(tmp_path, 1, extra=storage(server)) as cluster:
+def test_a_node_restarts_while_the_server_is_down(server: Server, tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         node = cluster.nodes["node-1"]
         server.stop()
+        assert node.stop() == 0
         cluster.start()
         assert node.put("early", "1")[0] == 201
-        assert node.stop() == 0
-        node.start()
         server.start()
         until_shown(server, [node], {"early": "1"})
 

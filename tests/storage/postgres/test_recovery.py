@@ -12,6 +12,7 @@ from fastkv.cli import cli
 from fastkv.errors import FastKVError
 from fastkv.offline.check import check
 from fastkv.raft import Membership
+from fastkv.server.runtime import EXIT_TEMPFAIL
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restore, save, snapshot
 from tests.framework.cluster import Cluster, eventually, running_cluster
@@ -143,6 +144,23 @@ def test_a_node_without_its_directory_keeps_the_tables(server: Server, tmp_path:
         until_shown(server, [node], {"only": "copy", "more": "data"})
 
 
+def test_an_empty_node_does_not_serve_before_it_has_seen_its_tables(server: Server, tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
+        (node,) = cluster
+        node.put("only", "copy")
+        until_shown(server, [node], {"only": "copy"})
+        node.kill()
+        shutil.rmtree(node.data_path)
+        server.stop()
+        for _ in range(2):      # the second start finds an empty data directory
+            node.start()
+            assert node.exit_status() == EXIT_TEMPFAIL
+        assert "PostgreSQL at" in node.log_text().splitlines()[-1]
+        server.start()
+        assert "--from-postgres node_1" in refusal_of(node)
+        assert shown(server, node) == {"only": "copy"}
+
+
 def test_a_node_that_started_before_the_server_stops(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
@@ -150,6 +168,9 @@ def test_a_node_that_started_before_the_server_stops(server: Server, tmp_path: P
         until_shown(server, [node], {"only": "copy"})
         node.kill()
         shutil.rmtree(node.data_path)
+        node.start(environment={"KV_STORAGE_ENGINE": "lmdb"})       # another directory, which is not empty
+        cluster.leader()
+        assert node.stop() == 0
         server.stop()
         cluster.start()
         for number in range(20):        # a longer log is no proof of newer data
