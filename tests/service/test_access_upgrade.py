@@ -7,6 +7,8 @@ from fastkv.kv.auth import AuthDocument, apply_change
 from fastkv.kv.auth_history import Stamp, begin_history, merge, record_change
 from tests.cli.in_process import run
 from tests.e2e.backup_helpers import restore
+from tests.e2e.test_previous_release import RELEASES
+from tests.fixtures import checkouts
 from tests.framework.clients import cli_environment, redis_client
 from tests.framework.cluster import eventually
 from tests.framework.security import add_user, change, running_secure_cluster, secure_cluster
@@ -85,6 +87,29 @@ def test_old_roles_keep_their_channels_through_an_upgrade_and_in_a_backup(tmp_pa
         assert restore(tmp_path / "backup", restored, "node-1")[0] == 0
         restored.start()
         check_upgraded(restored)
+
+
+@pytest.mark.e2e
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.xdist_group("releases")
+def test_roles_have_their_channels_whichever_release_leads(tmp_path):
+    previous = checkouts.build(RELEASES["0.6.0"].commit)
+    with secure_cluster(tmp_path, 2) as cluster:
+        old, new = cluster
+        checkouts.start(old, previous)
+        new.start()
+        eventually(lambda: all("admin" in roles(node) for node in cluster), ignoring=OSError, what="the first user")
+        add_users(cluster)
+        for leader in cluster:
+            cluster.transfer_leadership(leader)
+            assert [allowed(node, name) for node in cluster for name in ROLES] == [{True}] * 2 * len(ROLES)
+            assert [allowed(node, "prefix", "other") for node in cluster] == [{False}] * 2
+        cluster.wait_until_equal()
+        old.stop()
+        old.start()
+        cluster.wait_until_ready()
+        check_upgraded(cluster)
 
 
 @pytest.mark.e2e
