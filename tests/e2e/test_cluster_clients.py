@@ -31,7 +31,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_secure_cluster(tmp_path_factory.mktemp("secure"), in_process=True) as started:
         for name in "abc":
-            add_user(started, name, read=[f"{name}/*"], write=[f"{name}/*"])
+            granted = [f"{name}/*", {"channels": f"{name}/*"}]
+            add_user(started, name, read=granted, write=granted)
         yield started
 
 

@@ -191,11 +191,10 @@ def test_grants_tell_long_keys_apart(node: Node) -> None:
             assert ask(3, lease_request(LeaseOp.REVOKE, lease))[0] == expected
 
 
-def test_channels_need_permission_in_database_0(node: Node) -> None:
-    with redis_client(node, "zero") as zero, redis_client(node, "one") as one:
-        assert zero.publish("p/news", "hello") == 0
-        with pytest.raises(redis.exceptions.NoPermissionError):
-            one.publish("p/news", "hello")
+def test_keys_grant_no_channels(node: Node) -> None:
+    for name in DATABASES:
+        with redis_client(node, name) as client, pytest.raises(redis.exceptions.NoPermissionError):
+            client.publish("p/news", "hello")
 
 
 def test_a_role_grants_channels_without_keys(cluster: Cluster, node: Node) -> None:

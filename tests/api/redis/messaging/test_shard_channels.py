@@ -80,9 +80,9 @@ def test_special_names_mean_nothing_as_shard_channels(served, conn):
     assert (subscriber.output().endswith(b"from afar\r\n"), internal) == (True, [])
 
 
-def test_a_shard_channel_needs_the_permissions_of_its_key(secured):
+def test_a_shard_channel_needs_the_permissions_of_the_ordinary_one(secured):
     secured.login("alice", "ssubscribe web:a secret")
-    bob = secured.bob(read=["web:*"], write=["web:*"])
+    bob = secured.bob(read=[{"channels": "web:*"}], write=[{"channels": "web:*"}])
     for command in "ssubscribe secret", "ssubscribe +switch-master", "spublish secret x":
         assert str(bob(command)).startswith("NOPERM")
     assert bob("pubsub shardchannels") == [b"web:a"]

@@ -24,7 +24,7 @@ def test_an_invalid_pubsub_is_an_error_that_the_script_can_catch(conn, query):
 
 def test_pubsub_shows_only_the_channels_of_the_user(secured):
     secured.login("alice", "subscribe web/a other")
-    bob = secured.bob(read=["web/*"], write=["web/*"])
+    bob = secured.bob(read=[{"channels": "web/*"}])
     assert bob("eval", CALL, 0, "pubsub", "channels") == [b"web/a"]
     assert bob("eval", CALL, 0, "pubsub", "numsub", "web/a", "other") == [b"web/a", 1, b"other", 0]
 
