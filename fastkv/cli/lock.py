@@ -7,7 +7,7 @@ from typing import Protocol
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.lock_runner import Held, WatchedKey, run_while_held, wait_while_held
+from fastkv.cli.lock_runner import Held, run_while_held, wait_while_held
 from fastkv.cli.options import Duration, data_options
 from fastkv.cli.output import (
     Exit,
@@ -22,7 +22,7 @@ from fastkv.cli.output import (
 from fastkv.cli.raw_args import ExecCommand
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.subprocesses import encode_variable, until_stopped
-from fastkv.client import Client, Item
+from fastkv.client import Item
 from fastkv.errors import LockLost
 
 ttl_option = click.option(
@@ -78,9 +78,9 @@ def lock(
     Without COMMAND, holds the lock until Ctrl-C or SIGTERM. The exit status is that of COMMAND. If the cluster is
     unreachable for most of the --ttl, COMMAND's process group gets SIGTERM, then SIGKILL before the lock expires.
 
-    If the lock's lease is revoked or its key is deleted, the lock is released immediately. COMMAND gets SIGKILL as soon
-    as this process is notified, but the next holder may have started by then. COMMAND also keeps running if only this
-    process is paused. Use the fencing token if an overlap would do harm.
+    If the lock's lease is revoked or its key is deleted or replaced, the lock is lost immediately. COMMAND gets SIGKILL
+    as soon as this process is notified, but the next holder may have started by then. COMMAND also keeps running if
+    only this process is paused. Use the fencing token if an overlap would do harm.
 
     COMMAND's environment has the fencing token in FASTKV_TOKEN. It increases with each holder, so storage can reject a
     token lower than one it has already seen. FASTKV_KEY is a key that stays at revision FASTKV_TOKEN while the lock is
@@ -93,7 +93,7 @@ def lock(
     """
     with until_stopped(), exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         held = kv.lock(argument_bytes(name), ttl=ttl_s, wait=wait_s)
-        sys.exit(_hold(kv, held, {"name": argument_bytes(name)}, ttl_s, command, as_json=as_json))
+        sys.exit(_hold(held, {"name": argument_bytes(name)}, ttl_s, command, as_json=as_json))
     sys.exit(Exit.FAILED if command else Exit.DONE)
 
 
@@ -133,7 +133,7 @@ def elect(
             sys.exit(_print_leader(election.leader(), argument_bytes(name), as_json=as_json))
         held = election.campaign(argument_bytes(candidate), ttl=ttl_s, wait=wait_s)
         identity = {"name": argument_bytes(name), "leader": argument_bytes(candidate)}
-        sys.exit(_hold(kv, held, identity, ttl_s, command, as_json=as_json))
+        sys.exit(_hold(held, identity, ttl_s, command, as_json=as_json))
     sys.exit(Exit.FAILED if command else Exit.DONE)
 
 
@@ -150,9 +150,7 @@ def _print_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
     return Exit.DONE
 
 
-def _hold(
-    kv: Client, held: Holder, identity: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool
-) -> int:
+def _hold(held: Holder, identity: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool) -> int:
     """Acquire `held`, run the command or wait, then release it. Return the exit status."""
     name = escape_bytes(identity["name"])
     if command and not hasattr(os, "killpg"):
@@ -164,21 +162,18 @@ def _hold(
     if not held.acquire():
         fail(f"{name} is held by another client", "FAILED", Exit.FAILED, as_json=as_json)
     status, lost = int(Exit.DONE), False
-    watched = WatchedKey(kv, held, held.key, held.token)
     try:
         if command:
             extra_env = {"FASTKV_TOKEN": str(held.token), **encode_variable("FASTKV_KEY", held.key)}
-            status, lost = run_while_held(watched, ttl_s, command, extra_env)
+            status, lost = run_while_held(held, ttl_s, command, extra_env)
         else:
             if as_json:
                 fields = {key: text for field, data in identity.items() for key, text in as_fields(field, data).items()}
                 print_json({**fields, "token": held.token})
             else:
                 click.echo(f"{name} is held, with token {held.token}")
-            wait_while_held(watched, ttl_s)
+            wait_while_held(held, ttl_s)
     finally:
-        watched.close()
-        lost = lost or watched.deleted
         try:
             held.release()
         except LockLost:

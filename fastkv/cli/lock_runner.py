@@ -10,7 +10,6 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from types import FrameType
@@ -18,8 +17,6 @@ from typing import Protocol
 
 from fastkv.cli import umask
 from fastkv.cli.subprocesses import Variables, environment
-from fastkv.client import Client
-from fastkv.errors import FastKVError
 
 GRACE_FRACTION = 0.3
 """The fraction of the TTL that a command gets to exit after SIGTERM. There are three keep-alives per TTL, so two can
@@ -30,8 +27,6 @@ MAX_GRACE_S = 10.0
 POLLS_PER_TTL = 30
 """How many times per TTL to check that the lock is still held."""
 MAX_POLL_INTERVAL_S = 0.05
-REWATCH_S = 1.0
-"""The delay before retrying a failed watch."""
 FORWARDED_SIGNALS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
 _GROUP_IS_GONE = (ProcessLookupError, PermissionError) if sys.platform == "darwin" else (ProcessLookupError,)
 """macOS reports EPERM for a process group that contains only zombies."""
@@ -43,41 +38,6 @@ class Held(Protocol):
     @property
     def left(self) -> float:
         """The seconds for which it is guaranteed not to expire; 0 once it is known to be lost."""
-
-
-class WatchedKey:
-    """A `Held` that is also lost once its key is deleted. A thread watches the key until `close`.
-
-    A keep-alive notices a revoked lease only a third of a TTL later, and never notices a deleted key.
-    """
-
-    def __init__(self, kv: Client, held: Held, key: bytes, token: int) -> None:
-        self._kv, self._held, self._key, self._token = kv, held, key, token
-        self._closed = threading.Event()
-        self.deleted = False
-        threading.Thread(target=self._watch, name="lock-watch", daemon=True).start()
-
-    @property
-    def left(self) -> float:
-        """See `Held`."""
-        return 0.0 if self.deleted else self._held.left
-
-    def close(self) -> None:
-        """Ignore further deletions. The thread exits on the key's next change, or when the client closes."""
-        self._closed.set()
-
-    def _watch(self) -> None:
-        while not self._closed.is_set():
-            try:
-                with self._kv.watch(self._key) as changes:
-                    gone = self._kv.get(self._key).create_revision != self._token
-                    gone = gone or any(change.kind != "put" for change in changes)
-            except FastKVError:
-                gone = False        # the lease still limits the command, and the next attempt reads the key again
-            if gone:
-                self.deleted = not self._closed.is_set()
-                return
-            self._closed.wait(REWATCH_S)
 
 
 def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: Variables) -> tuple[int, bool]:

@@ -114,7 +114,7 @@ def test_a_command_does_not_outlive_the_lock_holder(
     assert ("told" in held.lines) == (how == signal.SIGTERM)
 
 
-@pytest.mark.parametrize("how", ["revoke", "delete"])
+@pytest.mark.parametrize("how", ["revoke", "delete", "replace"])
 def test_the_command_is_killed_when_its_lock_is_taken_away(one_node: str, fastkv_cli: Fastkv, how: str) -> None:
     """The first keep-alive is due after 18 minutes, so only the watch can notice."""
     locked = ("lock", f"jobs/{how}", "--ttl", "1h", "--endpoints", one_node)
@@ -124,7 +124,9 @@ def test_the_command_is_killed_when_its_lock_is_taken_away(one_node: str, fastkv
     with connect(one_node) as kv:
         if how == "revoke":
             kv.revoke(kv.get(key).lease)
-        else:
+        elif how == "delete":
             kv.delete(key)
+        else:
+            kv.put(key, "another holder")
     assert held.finish() == 128 + signal.SIGKILL
     held.wait_for("error: ")

@@ -21,6 +21,7 @@ from fastkv._core.log.command import DecodedCommand, decode_command
 from fastkv._core.operations import OPERATIONS
 from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, decode_hello_reply, encode_hello_reply
+from fastkv.wire.watches import decode_watch
 from tests.client.clock import until
 from tests.framework.cluster import Cluster
 from tests.framework.in_process import InProcessNode
@@ -128,6 +129,8 @@ class Link(asyncio.Protocol):
             self._loop.call_soon(self.flush)
         self._unsent.append(encode_frame(request.opcode, 0, request.db, request.id, request.body))
         self._awaited[request.id] = deliver
+        if request.opcode == Opcode.WATCH and isinstance(cancelled := decode_watch(request.body), int):
+            self._awaited.pop(cancelled, None)      # a watch that has not started yet gets no response
 
     def flush(self) -> None:
         """Send the forwarded requests together, and wait for their responses."""

@@ -1,7 +1,8 @@
 """Barriers, at which a fixed number of parties wait for each other.
 
 Each party creates a key with a lease, and the last one to arrive deletes all keys in one transaction. All parties thus
-proceed at the same revision, and a party that dies while waiting is not counted.
+proceed at the same revision, and a party that dies while waiting is not counted. A party whose key is deleted
+without all others, as by FLUSHDB, arrives again.
 """
 
 import asyncio
@@ -13,6 +14,7 @@ from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import process_name
 from fastkv.client.results import Duration, Item
 from fastkv.client.transaction import Transaction
+from fastkv.client.watch import Watch
 from fastkv.errors import LeaseNotFound, PreconditionFailed, Timeout
 
 MAX_PARTIES = 1000
@@ -83,11 +85,11 @@ class Barrier:
             await self._store.commit(opening)
 
     async def _wait_for_opening(self, key: bytes, arrived: int, until_s: float | None) -> int:
-        """Wait until the key is deleted and return that revision, or 0 if the key expired instead."""
-        async with self._store.watch(key, after=arrived) as changes:
+        """Wait until the key changes. Return that revision if it has opened the barrier, and otherwise 0."""
+        async with self._store.watch(prefix=self._home, after=arrived) as changes:
             try:
                 async with asyncio.timeout_at(until_s):
-                    change = await anext(changes)
+                    return await self._next_opening(changes, key)
             except TimeoutError:
                 withdrawal = Transaction()
                 withdrawal.require(key, revision=arrived)
@@ -95,5 +97,11 @@ class Barrier:
                 with contextlib.suppress(PreconditionFailed):
                     await self._store.commit(withdrawal)
                     raise Timeout(f"timed out after {self._wait_s} s waiting for {len(self._keys)} parties") from None
-                change = await anext(changes)               # the barrier opened just before the withdrawal
-        return change.revision if change.kind == "delete" else 0
+                return await self._next_opening(changes, key)       # the key changed just before the withdrawal
+
+    async def _next_opening(self, changes: Watch, key: bytes) -> int:
+        while True:
+            page = await changes.next_page()        # it has whole revisions
+            if revision := next((change.revision for change in page if change.key == key), 0):
+                deleted = {change.key for change in page if change.revision == revision and change.kind == "delete"}
+                return revision if deleted.issuperset(self._keys) else 0

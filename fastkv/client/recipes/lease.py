@@ -3,6 +3,8 @@
 The holder and the cluster use different clocks, and a keep-alive takes effect some time after it is sent. The holder
 therefore counts from when it sent the last successful keep-alive, and stops slightly early. Whatever the delays, it
 gives up before the cluster lets another client acquire what the lease protects.
+
+A deleted key gives no such warning, and leaves its lease intact. So the keeper also watches the key of a lock.
 """
 
 import asyncio
@@ -13,11 +15,14 @@ from collections.abc import Callable
 from typing import Self
 
 from fastkv.client.recipes.client_protocol import RecipeClient
+from fastkv.client.transaction import Transaction
 from fastkv.client.transport_errors import ClientClosed
-from fastkv.errors import FastKVError, LeaseNotFound, NotDone, OutcomeUnknown
+from fastkv.errors import FastKVError, LeaseNotFound, NotDone, OutcomeUnknown, PermissionDenied
 
 RELIABLE_FRACTION = 0.9
 """The fraction of its TTL for which a lease is relied on. The rest allows for clock drift and for stopping work."""
+MAX_REWATCH_S = 1.0
+"""The longest delay before a failed watch is retried."""
 
 _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 """The clock that runs during suspend: CLOCK_BOOTTIME on Linux, CLOCK_MONOTONIC on macOS. Windows has neither."""
@@ -39,7 +44,8 @@ class LeaseKeeper:
         self._reliable_s = ttl_s * RELIABLE_FRACTION
         self._until_s = sent_s + self._reliable_s
         self._process = os.getpid()
-        self._task = asyncio.create_task(self._keep())
+        self._tasks = [asyncio.create_task(self._keep())]
+        self._guarded: tuple[bytes, int] | None = None
 
     @classmethod
     async def grant(cls, store: RecipeClient, ttl_s: float) -> Self:
@@ -74,13 +80,53 @@ class LeaseKeeper:
                     pause_s = self._reliable_s / 3
             self.on_change()
 
+    def guard(self, key: bytes, revision: int) -> None:
+        """Stop relying on the lease once `key`, which was written at `revision`, is deleted or replaced."""
+        self._guarded = key, revision
+        self._tasks.append(asyncio.create_task(self._watch(key, revision)))
+
+    async def _watch(self, key: bytes, after: int) -> None:
+        while self.left_s:
+            try:
+                async with self._store.watch(key, after=after) as changes:
+                    await anext(changes, None)
+                break
+            except ClientClosed:
+                return
+            except FastKVError:             # the history has a gap, or no node accepts the watch
+                if (confirmed := await self._confirm_key()) is None:
+                    break
+                after = max(after, confirmed)
+            await asyncio.sleep(min(self._reliable_s / 30, MAX_REWATCH_S))
+        self._until_s = 0.0
+        self.on_change()
+
+    async def _confirm_key(self) -> int | None:
+        """Return a revision at which the guarded key was unchanged, or None if it has changed or may not be read."""
+        assert self._guarded is not None
+        key, revision = self._guarded
+        read = Transaction()
+        read.get(key)
+        if left_s := self.left_s:
+            try:
+                await self._store.commit(read, timeout=left_s)
+            except PermissionDenied:
+                return None
+            except FastKVError:
+                return revision             # without a cluster, the lease's time decides
+            return read.revision if read.results[0].revision == revision else None
+        return revision
+
     async def end(self) -> bool:
         """Revoke the lease, which deletes its keys. Return whether it was reliable up to this call."""
         if os.getpid() != self._process:
             return False                    # the lease belongs to the parent, which still uses it
         lasted = self.left_s > 0
-        self._task.cancel()
-        await asyncio.wait((self._task,))
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.wait(self._tasks)
+        if self._guarded is not None and await self._confirm_key() is None:     # the watch may lag
+            lasted = False
         try:
             with contextlib.suppress(NotDone, OutcomeUnknown):      # the lease then expires by itself
                 await self._store.revoke(self.id)

@@ -30,8 +30,8 @@ class Held(ABC):
 
     If ownership is lost, the task of the `async with` block is cancelled, and the block raises LockLost. That happens
     if the cluster is unreachable or the process is paused for most of `ttl`, and before another client can become the
-    holder. A revoked lease is the exception: it is noticed only at the next keep-alive, when another client may already
-    be the holder.
+    holder. It also happens if another client deletes or replaces the key, or revokes the lease. A watch reports that,
+    so the next holder may start slightly earlier.
     """
 
     def __init__(self, store: RecipeClient, *, ttl: Duration, wait: Duration | None) -> None:
@@ -98,6 +98,7 @@ class Held(ABC):
                             return False
                         if lease.left_s:
                             self.key, self.token = taken
+                            lease.guard(*taken)
                             self._lease, lease.on_change = lease, self._update_timeout
                             self._update_timeout()
                             return True

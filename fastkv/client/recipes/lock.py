@@ -49,12 +49,15 @@ class Lock(Held):
             attempt.delete(ticket)
             if waits and not queued:
                 attempt.otherwise.put(ticket, self._holder, lease=lease.id)
+            attempt.otherwise.get(ticket)
             attempt.otherwise.scan(self._held, keys_only=True)
             attempt.otherwise.scan(start=self._waiters_prefix, end=ticket, limit=1, reverse=True, keys_only=True)
             await self._store.commit(attempt)
             if attempt.succeeded:
                 return Acquired(place, attempt.revision)
-            queued = waits
+            queued = bool(attempt.results[-3])
+            if waits and not queued:        # another client has deleted the waiter key
+                continue
             before: list[Item] = attempt.results[-1]
             taken = {item.key for item in attempt.results[-2]}
             free = [key for key in self._places if key not in taken]

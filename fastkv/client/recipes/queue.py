@@ -7,6 +7,8 @@ The keys of a queue called NAME:
     fastkv/queue/NAME#taken/0000000000000001    its consumer; if that lease ends, the item can be claimed again
 """
 
+import contextlib
+
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import Acquired, Held, process_name, wait_for_change
@@ -41,13 +43,16 @@ class Queue:
         Example:
             await queue.put("to ann")
         """
-        step = Transaction()
-        step.incr(self._home + b"last")
-        number: int = (await self._store.commit(step)).results[0]
-        item = Transaction()
-        item.put(b"%sitem/%016x" % (self._home, number), value)
-        await self._store.commit(item)
-        return number
+        while True:
+            step = Transaction()
+            step.incr(self._home + b"last")
+            number: int = (await self._store.commit(step)).results[0]
+            key, item = b"%sitem/%016x" % (self._home, number), Transaction()
+            item.require(key, exists=False)         # the numbers start again if the counter is deleted
+            item.put(key, value)
+            with contextlib.suppress(PreconditionFailed):
+                await self._store.commit(item)
+                return number
 
     def take(self, *, ttl: Duration = 10.0, wait: Duration | None = None) -> Job:
         """Create a claim, whose `async with` block takes the first unclaimed item.
