@@ -192,6 +192,8 @@ install_fastkv() {
     local extra=${1:-} only=${2:-} packages sources installed='' built='' extras='' installer='' status=0
     # Without bytecode, every process would first compile the sources of everything that it imports.
     unset PYTHONDONTWRITEBYTECODE
+    # `python -m` and `python -c` import from the current directory, which may be an application's.
+    pushd "$ROOT" >/dev/null || return
     # An earlier release may have created .venv with an older Python.
     _is_good_python "$VENV/bin/python" || {
         check_prerequisites
@@ -227,4 +229,5 @@ install_fastkv() {
     [[ -z $installer ]] || wait "$installer" || die "installing the dependencies failed; see pip's output above"
     [[ $status -eq 0 ]] || die "building fastkv failed; see the output above"
     printf '%s %s %s\n' "$packages" "$sources" "$extras" >"$STAMP"
+    popd >/dev/null || return
 }

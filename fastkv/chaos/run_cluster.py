@@ -108,7 +108,8 @@ class RunCluster(Cluster):
 
     async def run_site_command(self, site: str, *arguments: str) -> bytes:
         """Repeat a `fastkv site` command at a site's nodes until it succeeds, and return its JSON output."""
-        command = [sys.executable, "-m", "fastkv", "site", *arguments, "--json", "--endpoints", self.endpoints_in(site)]
+        command = [sys.executable, "-P", "-m", "fastkv", "site", *arguments]
+        command += ["--json", "--endpoints", self.endpoints_in(site)]
 
         async def attempt() -> bytes | None:
             with (self.directory / "site.log").open("ab") as log:

@@ -90,7 +90,7 @@ class Node:
         """Start the process without waiting for it. The arguments add to the attributes, for this start only."""
         import fcntl  # a client-only installation on Windows can import `fastkv.testing`
 
-        command = [*self.wrap, *wrap, sys.executable, "-m", "fastkv", "serve"]
+        command = [*self.wrap, *wrap, sys.executable, "-P", "-m", "fastkv", "serve"]
         command += ["--config", str(self.config)] if self.config else ["--data-dir", str(self.data_path.parent)]
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(self.not_inherited)}
         reading, writing = os.pipe()

@@ -89,7 +89,8 @@ class ClusterPlan:
         server = self.nodes[node_id].server
         ports = {"--etcd-port": server.etcd_port, "--redis-cluster-port": server.redis_cluster_port}
         return [
-            sys.executable, "-m", "fastkv", "serve", "--config", str(self.shard_configs.get(node_id, self.config)),
+            sys.executable, "-P", "-m", "fastkv", "serve",
+            "--config", str(self.shard_configs.get(node_id, self.config)),
             "--node-id", node_id, "--data-dir", str(self.data_dir),
             *(word for flag, port in ports.items() if port for word in (flag, str(port))), *self.serve_options,
         ]  # fmt: skip
