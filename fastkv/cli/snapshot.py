@@ -334,10 +334,10 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
 @click.option(
     "--bump-revision",
     "bump",
-    type=click.IntRange(min=1, max=1 << 52),
+    type=click.IntRange(min=0, max=1 << 52),
     metavar="N",
-    help="Advance revisions and log indexes by N, which must exceed the number of writes to the old cluster "
-    "since the backup. [default: 1000000000; an etcd snapshot keeps its revision]",
+    help="Advance the revision by exactly N, which must cover all writes since the backup, or fencing tokens are "
+    "issued twice. [default: about 10^12, and more the later the new cluster starts]",
 )
 @click.option("--keep-name", is_flag=True, help="Reuse the old cluster's name. Safe only if none of its nodes is left.")
 @click.option("--from-cluster", default="", metavar="NAME", help="Fail unless the backup is from this cluster.")
@@ -417,7 +417,7 @@ def restore(
         click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
     click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}")
     click.echo(f"restore {done['restored']}, which must be the same on all nodes")
-    click.echo(f"continues at revision {done['first_revision']}; members {', '.join(done['members'])}")
+    click.echo(f"continues at revision {done['first_revision']} or later; members {', '.join(done['members'])}")
     if "shard" in done:
         _print_shard(done["shard"], done["directory"])
 

@@ -86,6 +86,7 @@ class StateMachine:
         """Ticket of the fetch that the next entry waits for, or 0."""
         self.applied_index = self.table.applied_index = meta.applied_index
         self.applied_term = meta.applied_term
+        self.revision_clock = 0
         self.membership = b""
         """Body of the last applied ENTRY_CONFIG; empty before the first."""
         self.capabilities: Capabilities = UNKNOWN
@@ -149,9 +150,12 @@ class StateMachine:
             return self.applied_index
         last = segment.first_index + stop - 1
         if segment.config is not None:
+            old_clock = self.revision_clock
             self._set_membership(segment.config)
+            if self.revision_clock > old_clock:
+                self._skip_to(self.revision + self.revision_clock - old_clock)
             if epoch_of(segment.term) > epoch_of(self.applied_term):
-                self._begin_epoch(epoch_of(segment.term))
+                self._skip_to(first_revision(epoch_of(segment.term), self.revision))
         self.applied_index = table.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
@@ -178,9 +182,9 @@ class StateMachine:
         reached: int = fiber.result
         return reached
 
-    def _begin_epoch(self, epoch: int) -> None:
-        """Skip the revisions of the writes that a promotion has lost. Clients may have seen them."""
-        self.table.skip_revisions(first_revision(epoch, self.revision))
+    def _skip_to(self, revision: int) -> None:
+        """Skip the revisions of the writes that a promotion or a restore has lost. Clients may have seen them."""
+        self.table.skip_revisions(revision)
         self.history.restart()
 
     def _meta(self) -> StoreMeta:
@@ -190,7 +194,7 @@ class StateMachine:
     def _set_membership(self, membership: bytes) -> None:
         self.membership = membership
         fields = json.loads(membership) if b'"version"' in membership else {}
-        agreed = fields.get("limits")
+        agreed, self.revision_clock = fields.get("limits"), fields.get("revision_clock", 0)
         self.limits = RequestLimits(*agreed) if agreed else self.own_limits
         self.table.set_limits(self.limits, is_agreed=bool(agreed), version=fields.get("version", 0))
 

@@ -116,6 +116,8 @@ class Capabilities:
         # Version 12
         self.explicit_access: Final = version >= 12
         """The users' document records that authentication was on, and that its roles list all their channels."""
+        self.revision_clock: Final = version >= 12
+        """The first membership of a restored cluster can skip revisions."""
 
 
 _BY_VERSION: Final = [Capabilities(version) for version in range(PROTOCOL_VERSION + 1)]

@@ -125,8 +125,9 @@ class Components:
         self.admin = Admin(parameters, raft, machine, host.transport, self.guard)
         self.shard = ShardLog(raft, machine, self.time, self.guard, self.writes, self.ingress, self.ticks)
         self.versions = VersionTracker(
-            parameters, raft, self.gossip, self.members, tuple(machine.own_limits), self.shard.is_splitting
-        )
+            parameters, raft, self.gossip, self.members, tuple(machine.own_limits), host.wall_ms,
+            self.shard.is_splitting,
+        )  # fmt: skip
         self.ingress.newest_version = self.versions.newest
 
     def _create_replication(

@@ -5,11 +5,9 @@ state. The new cluster has the old cluster's keys, but is separate from it:
 
 * It has a different name unless the operator keeps the old one, so that old nodes cannot connect. It has new disk IDs,
   and the members listed in the configuration. Nodes that were restored differently refuse each other.
-* Its log indexes and revisions start far above any that the old cluster can have issued. So a client never sees
-  different data under a revision that it knows, and a session from the lost part of the old log is never mistaken for a
-  new one. Sessions and idempotency keys in the backup are restored, so a write that it contains is not applied twice.
-
-An etcd snapshot keeps its revision by default, because its clients continue where they stopped (`etcd_source`).
+* Its log indexes and revisions start far above the old cluster's (`model/restored_revisions.py`). So a client never
+  sees different data under a revision that it knows, and no fencing token is issued twice. Sessions and idempotency
+  keys in the backup are restored, so a write that it contains is not applied twice.
 
 With a log archive (`storage.archive`), the regular state machine replays committed entries on top of the backup, up to
 an index, a revision or a time. For a stopped node, it replays that node's whole log (`surviving_node`).
@@ -35,6 +33,7 @@ from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, 
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.raft_log_types import Segment
+from fastkv.model.restored_revisions import restored_revision
 from fastkv.model.shard_map import ShardStage
 from fastkv.model.sites import epoch_of
 from fastkv.node.clocks.cluster_time import LAG_MARGIN_MS
@@ -65,8 +64,8 @@ from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 from fastkv.support.file_kinds import BBOLT, identify_file
 
-BUMP = 1_000_000_000
-"""Added to the index and the revision: more writes than any cluster makes between its last backup and its loss."""
+INDEX_BUMP = 1_000_000_000
+"""Added to the log index, which names a session below protocol version 3, and a lease below version 11."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +108,7 @@ class RestorePlan:
     archive: Path | None = None
     target: RestoreTarget = RestoreTarget()
     bump: int | None = None
-    """The default is BUMP, except that an etcd snapshot keeps its revision."""
+    """The exact number of revisions to skip, instead of the usual ones."""
     keep_name: bool = False
     from_cluster: str = ""
     standby: bool = False
@@ -278,13 +277,13 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         meta = _replay_archive(plan, source, meta, store, stage)
     members = _restored_membership(plan, meta)
     index, revision = meta.applied_index, meta.revision
-    bump = BUMP if plan.bump is None else plan.bump
-    revision_bump = 0 if plan.standby or (plan.bump is None and isinstance(source, EtcdSource)) else bump
-    write_origin(directory.path, _describe_origin(source, meta, revision + revision_bump))
+    new_revision = _new_revision(plan, meta)
+    write_origin(directory.path, _describe_origin(source, meta, new_revision - members.revision_clock))
     if (shard := mark_restored(store, cluster, index if plan.standby else 0)) is not None:
         details["shard"] = {"name": shard.own.name, "slots": shard.own.slots_text, "standby": plan.standby}
         details["shard"]["splitting"] = shard.stage is ShardStage.SPLITTING
-    meta = replace(meta, applied_index=index + bump, revision=revision + revision_bump, membership=members.encode())
+    new_index = index + (plan.bump or INDEX_BUMP)
+    meta = replace(meta, applied_index=new_index, revision=new_revision, membership=members.encode())
     set_meta(store, meta, encode_identity(cluster, node_id))
     keys = count_user_keys(meta, read_key_counts(store / DATA_FILE))
     reserve_lock_file(store, READERS)
@@ -315,6 +314,15 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         "state_hash": f"{meta.state_hash:016x}",
         **details,
     }
+
+
+def _new_revision(plan: RestorePlan, meta: StoreMeta) -> int:
+    if plan.standby:
+        return meta.revision
+    if plan.bump is not None:
+        return meta.revision + plan.bump
+    previous = Membership.decode(meta.membership)
+    return restored_revision(meta.revision, previous.revision_clock, meta.applied_term, len(previous.sites))
 
 
 def _describe_origin(source: Source, meta: StoreMeta, new_revision: int) -> RestoreOrigin:
@@ -354,7 +362,12 @@ def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
     Raises NewerVersion if the node does not support the protocol version that the state requires.
     """
     cluster, previous = plan.config.cluster, Membership.decode(meta.membership)
-    members = replace(initial_membership(cluster), removed=previous.without(previous.members).removed)
+    members = replace(
+        initial_membership(cluster),
+        removed=previous.without(previous.members).removed,
+        revision_clock=previous.revision_clock,
+        awaits_revision_clock=plan.bump is None and not plan.standby,
+    )
     # Older releases cannot read the records of these versions. Below them, all releases must restore alike.
     if capabilities_of(previous.version).lease_owners:
         version = max(members.version, previous.version)

@@ -66,6 +66,10 @@ class Membership:
     """The limits on a request that all members apply. Raft only replicates them."""
     promotions: tuple[Promotion, ...] = ()
     """The latest forced promotions of a site, most recent last."""
+    revision_clock: int = 0
+    """The part of the revision that restores have taken from the time. Applying a higher one skips the difference."""
+    awaits_revision_clock: bool = False
+    """Whether this comes from a restore, and the first leader must advance `revision_clock`."""
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Membership:
@@ -169,6 +173,10 @@ class Membership:
             document["limits"] = self.limits
         if self.promotions:
             document["promotions"] = self.promotions
+        if self.revision_clock:
+            document["revision_clock"] = self.revision_clock
+        if self.awaits_revision_clock:
+            document["awaits_revision_clock"] = True
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
 
     @classmethod
@@ -194,6 +202,8 @@ class Membership:
                 int(fields.get("version", 1)),
                 tuple(int(limit) for limit in fields.get("limits", ())),
                 decode_promotions(fields.get("promotions", ())),
+                int(fields.get("revision_clock", 0)),
+                bool(fields.get("awaits_revision_clock")),
             )
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"invalid membership: {error!r}") from error

@@ -32,7 +32,7 @@ class RestoreOrigin:
     backup: str = ""
     """The `Backup.identity` of the source, if that is a backup."""
     revision: int = 0
-    """The new cluster's revision before its first write."""
+    """The new cluster's revision before its first write, without the revision clock."""
 
     def contains(self, disk: int, meta: StoreMeta) -> bool:
         """Return whether the restore included everything in the state `meta` of the data directory `disk`."""

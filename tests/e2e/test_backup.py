@@ -30,7 +30,6 @@ from tests.storage.logs import patch
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 KEYS = 100
-BUMP = 1_000_000_000
 
 
 @pytest.fixture(scope="module")
@@ -91,7 +90,7 @@ def test_restore_drill(old: Cluster, tmp_path: Path) -> None:
                 assert value is not None
                 assert int(value) >= number, "what was acknowledged before the backup began is in it"
             revision = kv.put("life", "1")
-        assert revision == saved["revision"] + BUMP + 1
+        assert revision >= said[0]["first_revision"] > saved["revision"] + 10**11
         assert with_key(new, "first") == before, "a write that is in the backup is not carried out again"
         members = new.nodes["node-1"].request("GET", "/cluster/members")[1]["members"]
         assert {member["raft"] for member in members} == {node.endpoint for node in new}

@@ -22,6 +22,7 @@ from typing import Protocol
 
 from fastkv.errors import NewerVersion
 from fastkv.model.capabilities import capabilities_of
+from fastkv.model.restored_revisions import read_revision_clock
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
@@ -59,9 +60,11 @@ class VersionTracker:
         gossip: Gossip,
         members: KnownMembers,
         own_limits: tuple[int, ...],
+        wall_ms: Callable[[], int],
         is_splitting: Callable[[], bool] = lambda: False,
     ) -> None:
         self._own_limits, self._is_splitting = own_limits, is_splitting
+        self._wall_ms = wall_ms
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
@@ -115,7 +118,13 @@ class VersionTracker:
         raft.awaits_members = awaits_others or awaits_backup
         statuses = {peer: status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers}
         version, limits = self._agree(statuses, missing={})
-        raft.first_membership = replace(self._members.with_disks(initial), version=version, limits=limits)
+        clock = initial.revision_clock
+        if initial.awaits_revision_clock and capabilities_of(version).revision_clock:
+            clock = max(clock, read_revision_clock(self._wall_ms()))
+        raft.first_membership = replace(
+            self._members.with_disks(initial),
+            version=version, limits=limits, revision_clock=clock, awaits_revision_clock=False,
+        )  # fmt: skip
 
     def propose_update(self, now: int) -> None:
         """Propose the version and the limits that suit all members, if this node leads. Called every few ticks."""

@@ -33,6 +33,7 @@ class NodeReporter:
             login_problem = str(error)
         origin = await asyncio.to_thread(read_origin, self._config.data_dir)
         status = self._node.status()
+        revision = status.revision - self._node.machine.revision_clock
         problems = [status.alarm, status.store_away, status.disk_problem]
         if self._node.machine.table.shard.position:
             problems.append(self._node.shard.limits_problem)
@@ -43,7 +44,7 @@ class NodeReporter:
             node_id=self._config.node_id,
             members=sorted(member.node_id for member in status.membership.members),
             backup=origin.backup if origin else "",
-            has_changed=origin is not None and status.revision != origin.revision,
+            has_changed=origin is not None and revision != origin.revision,
             settings=self._settings(),
             problems=list(filter(None, problems)),
             pending=list(filter(None, pending)),

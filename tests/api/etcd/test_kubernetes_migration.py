@@ -65,7 +65,7 @@ def test_the_api_server_continues_on_fastkv_and_then_on_etcd_again(real_etcd_url
             with api.watch(MAPS, resourceVersion=after[MAPS]["metadata"]["resourceVersion"]) as events:
                 updated = api.update(f"{MAPS}/map-0", {**before[MAPS]["items"][0], "data": {"n": "on fastkv"}})
                 assert next(events) == {"type": "MODIFIED", "object": updated}
-            assert 0 < int(updated["metadata"]["resourceVersion"]) - results[0]["revision"] < 10_000
+            assert int(updated["metadata"]["resourceVersion"]) >= results[0]["first_revision"]
             api.delete(f"{SECRETS}/large")
             assert api.get(SECRETS)["items"] == []
             after = {path: api.get(path)["items"] for path in COLLECTIONS}

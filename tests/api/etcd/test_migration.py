@@ -104,7 +104,7 @@ def test_the_keys_and_the_revision_are_those_of_etcd(saved, tmp_path, stage, has
 @pytest.mark.long
 def test_three_nodes_continue_where_etcd_stopped(saved, tmp_path, monkeypatch):
     monkeypatch.setattr(new_store, "COMMIT_BYTES", 20_000)
-    cluster, results = restored_cluster(saved.filled.path, tmp_path / "new")
+    cluster, results = restored_cluster(saved.filled.path, tmp_path / "new", "--bump-revision", "0")
     assert len({(result["state_hash"], result["restored"]) for result in results}) == 1
     assert CliRunner().invoke(cli, ["check", str(cluster.nodes["node-1"].data_path)]).exit_code == 0
     before = saved.filled.read
@@ -134,7 +134,16 @@ def test_a_lease_expires_in_the_new_cluster(saved, tmp_path):
         assert sum(1 for _ in kv.scan()) == saved.expiring.read.count - 1
 
 
-def test_the_revision_is_bumped_only_on_request(saved, tmp_path):
+def test_the_revisions_that_etcd_may_have_issued_since_are_skipped(saved, tmp_path):
+    cluster = one_node(tmp_path)
+    assert restore(saved.filled.path, cluster, "node-1")[0] == 0
+    with serving(cluster) as urls, EtcdClient(urls[0]) as etcd:
+        after = etcd.call("KV/Range", **EVERYTHING)
+    assert after.header.revision > saved.filled.read.header.revision + 10**12
+    assert rows(after.kvs) == rows(saved.filled.read.kvs)
+
+
+def test_the_revision_is_bumped_as_requested(saved, tmp_path):
     _, result = restore(saved.filled.path, one_node(tmp_path), "node-1", "--bump-revision", "1000")
     assert result["first_revision"] == saved.filled.read.header.revision + 1001
 
