@@ -62,7 +62,7 @@ class RunPlan:
     nodes: int
     network: str
     directory: Path
-    pop_recovery: bool = False
+    pop_recovery: bool = True
 
 
 async def run(plan: RunPlan, progress: Progress) -> RunResult:

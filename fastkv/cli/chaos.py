@@ -69,8 +69,8 @@ def _mode_command(mode: str, text: str) -> click.Command:
                   help="Fault mechanism: proxies are unprivileged; namespaces drop packets and need root.")  # fmt: skip
     @click.option("--output", type=NonEmptyPath(file_okay=False), metavar="DIR",
                   help="Directory for the history, verdict and chart. [default: data/chaos/MODE-SEED]")  # fmt: skip
-    @click.option("--pop-recovery", is_flag=True,
-                  help="Enable server.redis_pop_recovery, and check that unknown pops lose no job.")  # fmt: skip
+    @click.option("--pop-recovery/--no-pop-recovery", default=True, show_default=True,
+                  help="Set server.redis_pop_recovery. With it, unknown pops must lose no job.")  # fmt: skip
     @json_option
     @shard_scope(Scope.NO_CLUSTER)
     def command(

@@ -264,11 +264,19 @@ class ServerSettings:
         ),
     )
     redis_pop_recovery: bool = setting(
-        False,
+        True,
         Rule(
             bool,
-            "Whether to [return popped elements](job-queues.md#pop-recovery) to their list if the node fails before "
+            "Whether to [return popped elements](job-queues.md#pop-recovery) to their key if the node fails before "
             "delivering them. An element may then be delivered twice.",
+        ),
+    )
+    redis_semaphore_keys: str = setting(
+        "*:AVAILABLE {limiter}:semaphore:*",
+        Rule(
+            str,
+            "Glob patterns, separated by spaces, for the keys of [semaphores](job-queues.md#locks-and-semaphores). Pop "
+            "recovery never returns their tokens.",
         ),
     )
 

@@ -20,6 +20,8 @@ class CommandRequest(NamedTuple):
     """The client ID and the `ClientFlag`s for its footprint."""
     no_touch: bool = False
     """Whether its reads do not count for LRU eviction."""
+    ticket: tuple[int, int] | None = None
+    """The holder and the ticket under which the cluster keeps what it pops. Needs protocol version 12."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int) -> None:
         """Append the request to a batch."""
@@ -27,7 +29,7 @@ class CommandRequest(NamedTuple):
         flags = ClientFlag.NO_TOUCH * self.no_touch
         batch.add(
             sink, request_id, self.commands, db=self.db, protocol=self.protocol, flags=flags | tracking_flags,
-            client_id=client_id, label=self.label, watches=self.watches,
+            client_id=client_id, label=self.label, watches=self.watches, ticket=self.ticket,
         )  # fmt: skip
 
 

@@ -108,8 +108,8 @@ def test_two_sites(tmp_path: Path) -> None:
     assert (tmp_path / "lost.rdb").read_bytes().count(b"site-loss/") >= 40
 
 
-def test_load_test_with_failures_and_pop_recovery(tmp_path: Path) -> None:
-    check(chaos("load-test-with-failures", tmp_path, "--seed", "1", "--pop-recovery"), "load-test-with-failures")
+def test_load_test_with_failures(tmp_path: Path) -> None:
+    check(chaos("load-test-with-failures", tmp_path, "--seed", "1"), "load-test-with-failures")
     assert any(op.kept for op in read_queue_history(tmp_path / QUEUE_HISTORY))
 
 

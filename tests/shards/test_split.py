@@ -116,7 +116,7 @@ def test_the_largest_value_long_requests_and_eviction_are_replayed(deployment):
 
 @pytest.mark.long
 def test_a_pop_that_was_never_delivered_is_recovered_on_the_new_shard(tmp_path):
-    with Deployment(tmp_path, settings={"server": {"redis_pop_recovery": True}}) as deployment:
+    with Deployment(tmp_path) as deployment:
         (source,), job = deployment.start(a=1), bytes(12 * MIB)     # more than the sockets buffer
         with deployment.redis() as client, socket.create_connection((HOST, deployment.seed.raft_port)) as stuck:
             client.rpush(HIGH, job)

@@ -14,9 +14,9 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.internal_commands.kept_pops import RECOVER
 from fastkv._core.redis.leader.executor import Job
 from fastkv._core.redis.leader.overlay import Overlay
+from fastkv._core.redis.leader.pop_copies import RECOVER, RELEASE
 from fastkv._core.redis.requests import ClientFlag, Unexecuted
 from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.tracker import Tracker
@@ -583,7 +583,8 @@ def _() -> AbstractContextManager[Any]:
 
 @bug("redis-releases-undelivered", "a node releases popped elements that it could not deliver", Feature.POP_RECOVERY)
 def _() -> AbstractContextManager[Any]:
-    return mock.patch.object(PopRecovery, "give_back", PopRecovery.release)
+    commands_for = PopRecovery._commands_for
+    return mock.patch.object(PopRecovery, "_commands_for", lambda self, _, sets: commands_for(self, RELEASE, sets))
 
 
 @bug("redis-hasty-recovery", "a new leader returns the popped elements of running nodes too", Feature.POP_RECOVERY)
@@ -594,7 +595,7 @@ def _() -> AbstractContextManager[Any]:
         is_new = self._searched_term != self._raft.term
         recover(self)
         if is_new:
-            self._unsent.extend([RECOVER, holder] for holder in sorted(self._kept.holders))
+            self._unsent.extend([RECOVER, holder.to_bytes(8, "little")] for holder in sorted(self._copies.holders))
 
     return mock.patch.object(PopRecovery, "_recover_gone_holders", recover_all)
 

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Status
+from fastkv._core.redis.connection.pop_tickets import TicketSets
+from fastkv.node.redis.pop_recovery import GROUP_SIZE
 from tests.reference.effects import DELETE, PRIVATE, decode_effects
 from tests.sim.clients import NOT_DONE
 from tests.sim.final_checks import members
@@ -38,7 +40,7 @@ class KeptPop:
 
 
 class KeepingClient(RedisClient):
-    """Pushes and pops, and treats each pop as `api/redis/pop_delivery` does. A node may die at any step of that."""
+    """Pushes and pops, and treats each pop as a connection does. A node may die at any step of that."""
 
     def __init__(self, number: int, world: World) -> None:
         super().__init__(number, world)
@@ -58,19 +60,26 @@ class KeepingClient(RedisClient):
         else:
             self.send(machine.process, [[rng.choice((b"LPOP", b"RPOP")), queue, *rng.choice(([], [b"3"]))]])
 
-    def _commands_for(self, process: Process, request: RedisRequest) -> list[Command]:
+    def _prepare(self, process: Process, request: RedisRequest) -> tuple[list[Command], tuple[int, int] | None]:
+        recovery = process.node.pop_recovery
         if request.commands[0][0] not in POPS:
-            return request.commands
-        ticket, prefix = process.node.pop_recovery.new_ticket()
-        self.pops[request] = KeptPop(request, process, ticket, PRIVATE + b"k" + prefix[1] + b"\0" + prefix[2])
-        return [prefix + request.commands[0]]
+            return request.commands, None
+        if not process.node.commands.ingress.has_tickets():
+            ticket, prefix = recovery.issue_old_ticket()
+            self.pops[request] = KeptPop(request, process, ticket, PRIVATE + b"k" + prefix[1] + b"\0" + prefix[2])
+            return [prefix + request.commands[0]], None
+        holder, ticket = recovery.tickets.holder, recovery.tickets.issue()
+        key = PRIVATE + b"j" + holder.to_bytes(8, "little") + (ticket // GROUP_SIZE).to_bytes(8, "big")
+        self.pops[request] = KeptPop(request, process, ticket, key)
+        return request.commands, (holder, ticket)
 
     def _on_reply(self, request: RedisRequest, status: int, flags: int, revision: int, payload: bytes) -> None:
         super()._on_reply(request, status, flags, revision, payload)
         if (pop := self.pops.get(request)) is None:
             return
         if status == Status.OUTCOME_UNKNOWN:
-            self._give_back(pop)
+            pop.is_given_back = True
+            self._settle(pop, pop.process.node.pop_recovery.tickets.cancelled)
         elif status == Status.OK and ELEMENT.search(payload):
             is_connected = self._rng.random() < 0.95
             pop.process.later(self._delay(), self._deliver if is_connected else self._give_back, pop)
@@ -80,11 +89,15 @@ class KeepingClient(RedisClient):
 
     def _deliver(self, pop: KeptPop) -> None:
         pop.is_delivered = True
-        pop.process.later(self._delay(), pop.process.node.pop_recovery.release, pop.ticket)
+        pop.process.later(self._delay(), self._settle, pop, pop.process.node.pop_recovery.tickets.released)
 
     def _give_back(self, pop: KeptPop) -> None:
         pop.is_given_back = True
-        pop.process.node.pop_recovery.give_back(pop.ticket)
+        self._settle(pop, pop.process.node.pop_recovery.tickets.returned)
+
+    def _settle(self, pop: KeptPop, tickets: TicketSets) -> None:
+        tickets.add(pop.ticket)
+        pop.process.node.pop_recovery.flush()
 
 
 class KeptPops:
@@ -127,7 +140,8 @@ class KeptPops:
         self._check_elements(rest=ELEMENT.findall(empty_lists(world)))
         if busy := [process.node_id for process in members(world) if process.node.pop_recovery.busy]:
             raise Violation(f"{busy} are idle and still have pops to release or return")
-        return {pop.key for pop in self.pops if pop.is_given_back and pop.process.alive}    # markers that refuse a pop
+        refused = [pop.key for pop in self.pops if pop.is_given_back and pop.process.alive]
+        return {key + b"\xff" if key.startswith(PRIVATE + b"j") else key for key in refused}
 
     def _check_elements(self, rest: list[bytes]) -> None:
         requests = [request for client in self.clients for request in client.requests]
@@ -137,7 +151,7 @@ class KeptPops:
         for pop in self.pops:
             for element in ELEMENT.findall(pop.request.payload) if pop.is_delivered else ():
                 receipts[element].append(pop)
-        deleted_at = self._first_deletions()
+        deleted_at = self._deletions()
         for element, push in pushes.items():
             pops = receipts[element]
             count = len(pops) + rest.count(element)
@@ -145,17 +159,17 @@ class KeptPops:
                 raise Violation(f"{element!r} is lost, although {push} was acknowledged")
             if push.status in NOT_DONE and count:
                 raise Violation(f"{element!r} was delivered, although {push} was reported as not done")
-            if count > 1 + sum(self._seemed_gone(pop.process, deleted_at[pop.key]) for pop in pops):
+            if count > 1 + sum(any(self._seemed_gone(pop.process, at) for at in deleted_at[pop.key]) for pop in pops):
                 raise Violation(f"{element!r} was delivered again after {[pop.request for pop in pops]}")
             self.repeated += count > 1
 
-    def _first_deletions(self) -> defaultdict[bytes, int]:
-        """Return the time at which each key was first deleted. A late release deletes a recovered copy again."""
-        oracle, times = self._world.oracle, defaultdict[bytes, int](int)
+    def _deletions(self) -> defaultdict[bytes, list[int]]:
+        """Return the times at which each key was deleted. A group's record is created again by its later pops."""
+        oracle, times = self._world.oracle, defaultdict[bytes, list[int]](list)
         for (_, entry), applied_at in zip(oracle.applied, oracle.applied_at, strict=True):
             for effect in decode_effects(bytes(entry.body)).effects if entry.kind == Kind.ENTRY_EFFECTS else ():
                 if effect.kind == DELETE:
-                    times.setdefault(effect.key, applied_at)
+                    times[effect.key].append(applied_at)
         return times
 
     def _seemed_gone(self, process: Process, at: int) -> bool:

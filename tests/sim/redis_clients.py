@@ -227,9 +227,10 @@ class RedisClient:
                 self._on_reply(request, path.ingress.refusal(not first.is_read), 0, 0, b"")
             return
         for request in requests:
+            commands, ticket = self._prepare(process, request)
             batch.add(
                 process.sink, process.sink.expect(process.while_alive(partial(self._on_reply, request))),
-                self._commands_for(process, request), client_id=self._number,
+                commands, ticket=ticket, client_id=self._number,
                 flags=ClientFlag.MAY_BLOCK if request.may_block else 0,
                 watches=request.watches if request.is_transaction else None,
             )  # fmt: skip
@@ -239,8 +240,8 @@ class RedisClient:
         elif is_alone:
             path.submit(batch)
 
-    def _commands_for(self, process: Process, request: RedisRequest) -> list[Command]:
-        return request.commands
+    def _prepare(self, process: Process, request: RedisRequest) -> tuple[list[Command], tuple[int, int] | None]:
+        return request.commands, None
 
     def _on_reply(self, request: RedisRequest, status: int, flags: int, revision: int, payload: bytes) -> None:
         if request not in self._open:

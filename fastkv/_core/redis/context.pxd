@@ -25,7 +25,10 @@ cpdef enum CommandTrait:
     POPS_LEFT = 0x100
     POPS_RIGHT = 0x200
     POPS_MEMBERS = 0x400
+    POPS_AT_RANDOM = 0x800
     POPS_ELEMENTS = 0x300
+    POPS = 0xF00
+    REMOVES_MEMBERS = 0x1000        # of a sorted set; that is a pop if a script returns them
     # Whether it counts as a use of its keys, for LRU eviction. For other commands, CLIENT NO-TOUCH decides.
     NEVER_TOUCHES = 0x4000
     ALWAYS_TOUCHES = 0x8000
@@ -95,6 +98,12 @@ cdef class Context:
     cdef bint in_script             # the current command comes from a script
     cdef bint is_nested             # it is part of a transaction or script
     cdef object footprint           # the request's `Footprint`, or None
+    # For pop recovery; see `leader/pop_copies.pyx`.
+    cdef WriteBuffer popped         # what the request has popped; None unless it has a ticket and changes nothing else
+    cdef bint has_script_pops       # a script has popped some of that
+    cdef Py_ssize_t request_work    # the workspace's `work` when such a request began
+    cdef dict copied_keys           # the internal keys of which copies may exist, or None
+    cdef list deleted_keys          # those of them that the request has deleted
     cdef uint64_t random_state
     cdef tuple blocked              # set by `block`: (internal keys, KeyType, timeout in ms, arguments)
     cdef KeyBuffer key_buffer

@@ -145,6 +145,11 @@ cdef int check_declared_slots(Context c, Command command, Arguments arguments) e
     return 0 if slot == NO_SLOT else enter_slot(c, join_slots(c.slot, slot))
 
 
+cdef inline bint may_be_kept(Context c, int traits) noexcept:
+    """Return whether a command lets its request count as a pop. Any other write may have stored the elements."""
+    return not traits & WRITES or traits & (POPS | RUNS_SCRIPT) or traits & REMOVES_MEMBERS and c.in_script
+
+
 cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:
     if key_type == KeyType.TYPE_JSON and c.workspace.limits.version < JSON_MIN_VERSION:
         raise Abort(
@@ -236,6 +241,8 @@ cdef class Context:
 
     cdef bint delete(self, Key key) except -1:
         cdef Value old = self.workspace.find(self.writable(key)) if key.nbytes else None
+        if self.copied_keys and (name := key_bytes(internal(self, key))) in self.copied_keys:
+            self.deleted_keys.append(name)      # even if pops have emptied it
         if old is None:
             return False
         if id_of(old.key_type, old.stored):
@@ -309,6 +316,8 @@ cdef class Context:
         self.access = KeyAccess.WRITES if command.traits & WRITE_ONLY else KeyAccess.READS
         self.workspace.no_touch = (
             not command.traits & ALWAYS_TOUCHES if self.no_touch else command.traits & (NEVER_TOUCHES | SCANS))
+        if self.popped is not None and not may_be_kept(self, command.traits):
+            self.popped = None
         self.workspace.spend(4 + arguments.count)
         if self.workspace.table.slots is not None and command.keys is not ONE_KEY and not command.traits & LOCAL:
             check_declared_slots(self, command, arguments)

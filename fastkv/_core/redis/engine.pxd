@@ -7,6 +7,7 @@ from fastkv._core.cursor cimport Cursor
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Command, Context
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
+from fastkv._core.redis.leader.pop_copies cimport PopCopies
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport Client
 from fastkv._core.redis.workspace cimport Workspace
@@ -32,6 +33,7 @@ cdef class Engine:
     cdef Workspace workspace
     cdef Reply reply
     cdef Arguments arguments
+    cdef readonly PopCopies copies
     cdef readonly object kept_pops
     cdef readonly GrowthLimiter limiter
     cdef bint is_internal           # the current request comes from a node, not from a client
@@ -43,7 +45,7 @@ cdef class Engine:
     # has blocked. Raises WouldBlock, TooLong, KeyExpired or NeedsDrain after rolling the request back.
     cdef bint execute(self, Position* position) except -1
     cdef int set_client(self, const Client* client) except -1
-    cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF
+    cdef uint8_t run_request(self, Cursor* cursor, int kind, const uint8_t* ticket) except? 0xFF
     cdef bint run_command(self, Cursor* cursor, bint nested) except -1
     cdef bint run_internal(self) except -1
     cdef bint is_unchanged(self, Cursor* cursor) except -1

@@ -7,10 +7,12 @@ from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.helpers.scan_cursors import ScanCursors
 from fastkv._core.redis.internal_commands.kept_pops import KeptPops
 from fastkv._core.redis.leader.growth import GrowthLimiter
+from fastkv._core.redis.leader.pop_copies import PopCopies
 from fastkv._core.state.keyspace import Keyspace
 
 @final
 class Engine:
+    copies: PopCopies
     kept_pops: KeptPops
     limiter: GrowthLimiter
     count_subscribers: Callable[[bytes, bool], int] | None

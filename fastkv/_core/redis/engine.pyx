@@ -18,9 +18,10 @@ from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.connection.activity cimport SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
+from fastkv._core.redis.leader.pop_copies cimport PopCopies
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED, TRACKED, TRACKS_READS,
+    Client, KEPT, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED, TRACKED, TRACKS_READS,
     WOULD_BLOCK, borrow_arguments, encode_status, label_of, peek_argument, read_count, read_kind, skip_request,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, skip
@@ -45,6 +46,7 @@ from fastkv._core.redis.internal_commands.kept_pops import INTERNAL_COMMANDS, KE
 from fastkv._core.redis.internal_commands.renew_logins import RENEW_LOGINS, renew_logins
 from fastkv._core.redis.internal_commands.set_quota import SET_QUOTA, set_quota
 from fastkv._core.redis.internal_commands.sweep import SWEEP, sweep
+from fastkv._core.redis.leader.pop_copies import COPY_COMMANDS
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 log = logging.getLogger(__name__)
@@ -99,7 +101,7 @@ cdef class Engine:
         self.context.value_limit_bytes, self.context.databases = value_limit_bytes, databases
         self.context.shared.scripts, self.context.random_state = Scripts(), seed
         self.context.shared.cursors = ScanCursors()
-        self.limiter = GrowthLimiter(self.workspace)
+        self.limiter, self.copies = GrowthLimiter(self.workspace), PopCopies(self.context)
 
     def copy_for(self, Keyspace keys not None):
         """Return an engine for `keys` that has this one's settings, and shares its scripts."""
@@ -152,7 +154,7 @@ cdef class Engine:
 
     def run_local(self, list arguments not None, uint8_t db):
         """Execute a LOCAL command. Return its RESP, and the database that is selected afterwards."""
-        cdef Client client = Client(0, NULL, 0, db, 2, 0)
+        cdef Client client = Client(0, NULL, 0, db, 2, 0, NULL)
         self.execute_local(&client, find_command(arguments[0], len(arguments[0])), Arguments(arguments))
         return self.reply.take(), client.db
 
@@ -176,9 +178,10 @@ cdef class Engine:
                     after.client.client_id, after.client.flags & TRACKS_READS != 0, self.workspace.limits.memory_bytes)
             table.blocking = position.fetches >= MAX_FETCHES
             try:
-                status = self.run_request(&after.cursor, kind)
+                status = self.run_request(&after.cursor, kind, after.client.ticket)
             except BaseException as cause:      # those that `run_request` passes on, or a fiber's Cancelled
                 self.workspace.rollback_request()
+                self.copies.rollback_request()
                 self.reply.length, self.context.called = start, None
                 if isinstance(cause, WouldBlock):
                     position.fetches += 1
@@ -234,7 +237,7 @@ cdef class Engine:
                     c.grants = Grants()
         return 0
 
-    cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF:
+    cdef uint8_t run_request(self, Cursor* cursor, int kind, const uint8_t* ticket) except? 0xFF:
         """Execute a request, write its payload and return its status."""
         cdef Reply reply = self.reply
         cdef Py_ssize_t start = reply.length, begin
@@ -250,6 +253,8 @@ cdef class Engine:
         reply.limit = Limit.REPLY_SIZE if self.context.read_only else Limit.ENTRY_SIZE
         reply.limit_bytes = allowed(&self.workspace.limits, reply.limit)
         try:
+            if ticket != NULL:
+                self.copies.begin_request(ticket)
             if kind == RECORD_COMMAND:
                 status = Status.OK if self.run_command(cursor, False) else Status.INVALID_REQUEST
             elif self.is_unchanged(cursor):
@@ -268,7 +273,11 @@ cdef class Engine:
                 self.limiter.admit_request(self.is_internal)
             if self.context.footprint is not None and self.context.blocked is None:
                 leave_footprint(self.context)
+            if ticket != NULL:
+                self.copies.check_request(start, kind != RECORD_COMMAND)
             self.workspace.finish_request(reply.length - start)
+            if (ticket != NULL or self.is_internal or self.context.deleted_keys) and self.copies.finish_request():
+                return KEPT if status == Status.OK else status
             return status
         except (WouldBlock, TooLong, KeyExpired, NeedsDrain):
             raise
@@ -278,6 +287,7 @@ cdef class Engine:
             log.exception("internal error while executing a Redis command")
             status, text = Status.INVALID_REQUEST, b"ERR internal error; nothing was changed, see the server's log"
         self.workspace.rollback_request()
+        self.copies.rollback_request()
         reply.length = reply.start = start
         self.context.blocked = None
         if status == Status.PERMISSION_DENIED:
@@ -303,8 +313,11 @@ cdef class Engine:
         """Execute a command that only nodes send."""
         cdef list arguments = self.arguments[:]
         cdef bytes name = arguments[0]
+        if name in COPY_COMMANDS:
+            self.is_internal = True             # a popped element must be returned even to a full database
+            return self.copies.run(arguments)
         if name in INTERNAL_COMMANDS:
-            self.is_internal = name != KEEP     # a popped element must be returned even to a full database
+            self.is_internal = name != KEEP
             return self.kept_pops.run(self.context, arguments)
         if name == DIRECT_FLUSH:
             return flush_directly(self.context, arguments)

@@ -13,12 +13,18 @@ cdef enum:
     RECORD_CLIENT = 1
     RECORD_COMMAND = 2
     RECORD_TRANSACTION = 3
+    RECORD_TICKET = 4
+    TICKET_BYTES = 16               # after its kind
+    TICKETS_MIN_VERSION = 12
+    TICKETS_PER_GROUP = 64          # a set of them is a group's number and a u64 mask
+    KEPT = 254                      # the status of a reply for which a sink gets OK and KEPT_REPLY
     REPLY_HEADER_BYTES = 5
     OUTCOME_HEADER_BYTES = 28
 
 
 cpdef enum:
     ENCODED_REPLY = 0x40            # in the flags of `Sink.write_reply`: the body is RESP, whatever the status
+    KEPT_REPLY = 0x80               # likewise: the cluster keeps a copy of what the request has popped
 
 
 # Why a request was not executed although nothing has failed. A sink gets these in place of a `Status`; no client does.
@@ -45,6 +51,7 @@ cdef struct Client:
     uint8_t db
     uint8_t protocol
     uint8_t flags
+    const uint8_t* ticket           # the body of the current request's RECORD_TICKET, or NULL
 
 
 # Adds its requests when a batch closes.
@@ -70,13 +77,14 @@ cdef class CommandBatch:
     cdef int close(self) except -1
 
 
+cdef int write_ticket(WriteBuffer out, uint64_t holder, uint64_t ticket) except -1
 cdef int write_borrowed(WriteBuffer out, Arguments arguments) except -1
 cdef int write_arguments(WriteBuffer out, list arguments) except -1
 # The readers raise ValueError if the data is truncated.
 cdef list read_arguments(Cursor* cursor)
 cdef int borrow_arguments(Cursor* cursor, Arguments arguments) except -1
 cdef uint32_t read_count(Cursor* cursor) except? 0
-# Read any RECORD_CLIENT into `client`, and return the kind of the request after it, which is read next.
+# Read any RECORD_CLIENT and RECORD_TICKET into `client`, and return the kind of the request, which is read next.
 # `new_client` is set unless the record only changes the database or the flags of the same connection.
 cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1
 # Return the label of a client that `read_kind` has read. It may be empty.

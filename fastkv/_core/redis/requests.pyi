@@ -6,6 +6,7 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.frontend.replies import Sink, Waiters
 
 ENCODED_REPLY: int
+KEPT_REPLY: int
 
 class Unexecuted(IntEnum):
     WOULD_BLOCK = 0x100
@@ -47,6 +48,7 @@ class CommandBatch:
         client_id: int = 0,
         label: bytes | None = None,
         watches: Watches | Iterable[tuple[int, bytes, int]] | None = None,
+        ticket: tuple[int, int] | None = None,
     ) -> None: ...
     def split(self, data: bytes | None = None) -> list[CommandBatch]: ...
     def fail(self, status: int, text: bytes) -> None: ...

@@ -4,6 +4,7 @@ A batch is a sequence of records, each starting with its kind:
 
     RECORD_CLIENT       u8 database | u8 RESP version | u8 ClientFlag | u64 client ID | u32 length | permissions |
                         if LABELLED: u8 length | label
+    RECORD_TICKET       u64 holder | u64 ticket, for the next request only; see `leader/pop_copies.pyx`
     RECORD_COMMAND      list of arguments
     RECORD_TRANSACTION  list of watches | u32 number of commands | a list of arguments for each
 
@@ -13,6 +14,7 @@ two kinds are *requests*, and each gets one reply: `u32 length | u8 Status | pay
 | Status | Payload |
 |---|---|
 | OK | RESP; for a transaction, a list with the RESP of each command |
+| KEPT (254) | the same; the cluster keeps a copy under the request's ticket |
 | PRECONDITION_FAILED | none: a watched key has changed |
 | PERMISSION_DENIED | the denial; see `context.DENIAL` |
 | WOULD_BLOCK (30), SKIPPED (22) | none; see `Unexecuted` |
@@ -127,7 +129,7 @@ cdef class CommandBatch:
 
     def split(self, bytes data=None):
         """Return a batch for each request, with its user's current permissions. `data` replaces the requests."""
-        cdef Client client = Client(0, NULL, 0, 0, 0, 0)
+        cdef Client client = Client(0, NULL, 0, 0, 0, 0, NULL)
         cdef bint new_client = False
         cdef list parts = []
         cdef const uint8_t* start
@@ -138,7 +140,7 @@ cdef class CommandBatch:
         cursor_init(&cursor, data, len(data))
         for waiter in self.waiters.items[:self.waiters.count]:
             part, kind = CommandBatch(), read_kind(&cursor, &client, &new_client)
-            start = cursor.at - 1
+            start = (cursor.at if client.ticket == NULL else client.ticket) - 1
             skip_request(&cursor, kind)
             part.begin(<Sink>waiter.sink, waiter.request_id, label_of(&client), &client, waiter.received_us)
             part.requests.put(start, cursor.at - start)
@@ -154,19 +156,22 @@ cdef class CommandBatch:
 
     def add(
         self, Sink sink not None, uint64_t request_id, list commands not None, *, uint8_t db=0, uint8_t protocol=2,
-        uint8_t flags=0, uint64_t client_id=0, bytes label=None, watches=None,
+        uint8_t flags=0, uint64_t client_id=0, bytes label=None, watches=None, tuple ticket=None,
     ):
         """Add a request from Python: one command, or a transaction if `watches` is given.
 
         Each command is a list of bytes. `watches` is a `Watches`, or has the arguments of its `add` for each key.
+        `ticket` has the fields of a RECORD_TICKET.
         """
         cdef list arguments
         cdef Command command
         cdef Watches encoded
-        cdef Client client = Client(client_id, NULL, 0, db, protocol, flags)
+        cdef Client client = Client(client_id, NULL, 0, db, protocol, flags, NULL)
         self.sink = None
         self.begin(sink, request_id, label, &client, sink.stats.counts.now_us)
         self.sink = None
+        if ticket is not None:
+            write_ticket(self.requests, ticket[0], ticket[1])
         self.requests.put_u8(RECORD_COMMAND if watches is None else RECORD_TRANSACTION)
         if watches is not None:
             encoded = watches if isinstance(watches, Watches) else Watches(watches)
@@ -213,7 +218,9 @@ cdef const uint8_t* deliver_reply(Waiters waiters, Py_ssize_t index, const uint8
     cdef uint16_t status = decode_status(reply[4])
     cdef uint8_t flags = 0 if status in (WOULD_BLOCK, SKIPPED, Status.PRECONDITION_FAILED) else ENCODED_REPLY
     cdef bytes text
-    if status == Status.PERMISSION_DENIED:
+    if status == KEPT:
+        status, flags = Status.OK, ENCODED_REPLY | KEPT_REPLY
+    elif status == Status.PERMISSION_DENIED:
         text = describe_denial((<Sink>waiter.sink).caller, (<const char*>body)[:nbytes])
         body, nbytes, flags = text, len(text), 0
     (<Sink>waiter.sink).write_reply(
@@ -230,6 +237,14 @@ cdef bytes describe_denial(caller, bytes denial):
 
 
 # -- requests ----------------------------------------------------------------------------------------------------------
+
+
+cdef int write_ticket(WriteBuffer out, uint64_t holder, uint64_t ticket) except -1:
+    cdef uint8_t* at = out.extend(1 + TICKET_BYTES)
+    at[0] = RECORD_TICKET
+    store_u64(at + 1, holder)
+    store_u64(at + 9, ticket)
+    return 0
 
 
 cdef int write_borrowed(WriteBuffer out, Arguments arguments) except -1:
@@ -318,9 +333,13 @@ cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1:
         at = read_bytes(cursor, CLIENT_BYTES)
         nbytes = load_u32(at + 11)
         new_client[0] |= not client.client_id or client.client_id != load_u64(at + 3)
-        client[0] = Client(load_u64(at + 3), read_bytes(cursor, nbytes), nbytes, at[0], at[1], at[2])
+        client[0] = Client(load_u64(at + 3), read_bytes(cursor, nbytes), nbytes, at[0], at[1], at[2], NULL)
         if client.flags & LABELLED:
             read_bytes(cursor, read_bytes(cursor, 1)[0])
+        read_u8(cursor, &kind)
+    client.ticket = NULL
+    if kind == RECORD_TICKET:
+        client.ticket = read_bytes(cursor, TICKET_BYTES)
         read_u8(cursor, &kind)
     if kind != RECORD_COMMAND and kind != RECORD_TRANSACTION:
         raise ValueError(f"invalid Redis requests: unexpected record of kind {kind}")
@@ -356,7 +375,7 @@ cdef const uint8_t* peek_argument(Cursor cursor, uint32_t* nbytes) noexcept:
 def count_requests(bytes data not None):
     """Return the number of requests in a batch. Raises ValueError if it is invalid."""
     cdef Cursor cursor
-    cdef Client client = Client(0, NULL, 0, 0, 0, 0)
+    cdef Client client = Client(0, NULL, 0, 0, 0, 0, NULL)
     cdef bint has_client = False
     cdef Py_ssize_t count = 0
     cursor_init(&cursor, data, len(data))
@@ -373,7 +392,7 @@ def count_requests(bytes data not None):
 def first_request(bytes data not None):
     """Return whether a batch starts with a transaction, and then its watches or else the command's arguments."""
     cdef Cursor cursor
-    cdef Client client = Client(0, NULL, 0, 0, 0, 0)
+    cdef Client client = Client(0, NULL, 0, 0, 0, 0, NULL)
     cdef bint has_client = False
     cursor_init(&cursor, data, len(data))
     is_transaction = read_kind(&cursor, &client, &has_client) == RECORD_TRANSACTION
@@ -383,7 +402,7 @@ def first_request(bytes data not None):
 def tracked_commands(bytes data not None, Py_ssize_t start, Py_ssize_t stop):
     """Return (client ID, flags, database, commands) for the TRACKED requests of a batch, from `start` to `stop`."""
     cdef Cursor cursor
-    cdef Client client = Client(0, NULL, 0, 0, 0, 0)
+    cdef Client client = Client(0, NULL, 0, 0, 0, 0, NULL)
     cdef bint has_client = False
     cdef list found = []
     cursor_init(&cursor, data, len(data))

@@ -191,12 +191,13 @@ def _check_allowed(session: Session, command: Command) -> None:
 
 async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     request = CommandRequest([arguments], session.require_db(), session.state.protocol, tracking=session.tracking)
-    is_kept = command.has(CommandTrait.POPS_ELEMENTS) and session.service.config.server.redis_pop_recovery
+    is_kept = command.has(CommandTrait.POPS) and session.service.config.server.redis_pop_recovery
     if is_kept or command.find_timeout(arguments):
         return RESUBMITTED
     if command.may_publish:
         await session.order_script()
     if command.writes:
-        return to_reply(await session.write(request))
+        ticket = session.connection.take_ticket(request.commands)
+        return to_reply(await session.write(request._replace(ticket=ticket)))
     stale = session.state.stale and not command.has(CommandTrait.SCANS)
     return to_reply(await session.read(request, stale=stale))

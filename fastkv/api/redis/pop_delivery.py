@@ -1,89 +1,102 @@
-"""Decides whether a client has received the elements popped for it. `node/redis/pop_recovery.py` returns them."""
+"""Gives the connections with kept pops their timer, and keeps a stopping node up until those pops are settled.
+
+`_core/redis/connection/pop_tickets.pyx` decides when a pop is delivered, and `node/redis/pop_recovery.py` acts on that.
+"""
 
 import asyncio
-from dataclasses import dataclass
+import contextlib
 
+from fastkv._core.redis.connection.pop_tickets import POLL_S
 from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.internal_commands.kept_pops import undo_record
-from fastkv.node.redis.pop_recovery import PopRecovery
+from fastkv.config import NodeConfig
+from fastkv.node import Node
 
-POLL_S = 0.1
-DELIVERED_POLLS = 10
-"""A reply that the kernel has had for this many polls is delivered, even if the client stays silent."""
-NOTHING_POPPED = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n"})
+STOPPING_FIELD = "stopping"
+"""In a node's report: whether it is shutting down."""
+STOP_POLL_S = 0.02
+REGISTER_TIMEOUT_S = 1.5
+"""By this time, the pops before a shutdown have been released because of their age."""
+PEERS_TIMEOUT_S = 4.0
+"""Enough for a stopping peer to try to transfer its leadership, and then to release its last pops."""
 
 
-@dataclass(slots=True)
-class _Delivery:
-    connection: RedisConnection
-    ticket: int
-    is_written: bool = False
-    """Whether the kernel has accepted the whole reply."""
-    received_us: int = 0
-    """When the client had last sent something before that."""
-    polls: int = 0
+async def finish_after_pops(connections: list[RedisConnection]) -> None:
+    """Finish connections once their clients have had the time to register the jobs that they have popped.
 
-    def check_written(self) -> None:
-        connection = self.connection
-        if not self.is_written and not connection.finished and not connection.unread:
-            self.is_written, self.received_us = True, connection.received_us
+    That may need a second connection. A job is released when its own one closes, so it would be lost otherwise.
+    """
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(REGISTER_TIMEOUT_S):
+            while any(connection.has_kept_pops for connection in connections):  # noqa: ASYNC110
+                await asyncio.sleep(STOP_POLL_S)
+    for connection in connections:
+        connection.finish()
 
 
 class PopDeliveries:
-    """The replies with kept elements that may not have reached their clients yet."""
+    """The connections whose replies have kept elements."""
 
-    def __init__(self, recovery: PopRecovery) -> None:
-        self._recovery, self.new_ticket = recovery, recovery.new_ticket
-        self._pending: list[_Delivery] = []
+    def __init__(self, node: Node, config: NodeConfig) -> None:
+        self._node, self._recovery = node, node.pop_recovery
+        self.issue_old_ticket = self._recovery.issue_old_ticket
+        self.semaphores = config.server.redis_semaphore_keys.encode().split()
+        self._max_stalled_polls = round(2 * config.server.tcp_keepalive_s / POLL_S)
+        self._followed: list[RedisConnection] = []
 
     @property
     def busy(self) -> bool:
         """Whether any delivered or undeliverable elements are still kept."""
-        return bool(self._pending) or self._recovery.busy
+        return bool(self._followed) or self._recovery.busy
+
+    def follow(self, connection: RedisConnection) -> None:
+        """Poll a connection until it has no kept pops."""
+        if not self._followed:
+            asyncio.get_running_loop().call_later(POLL_S, self._poll)
+        self._followed.append(connection)
 
     def give_back(self, ticket: int) -> None:
-        """Undo or prevent a kept pop."""
-        self._recovery.give_back(ticket)
-        asyncio.get_running_loop().call_soon(self._recovery.flush)      # the pops of a pipeline return together
+        """Undo a kept pop."""
+        self._recovery.tickets.returned.add(ticket)
+        self._flush_soon()
 
-    def undo(self, ticket: int, db: int, arguments: list[bytes], reply: bytes) -> bool:
-        """Undo a command whose client has gone. Return False if it has popped nothing. `ticket` is 0 unless kept."""
-        record = undo_record(db, arguments, reply)
-        if record and ticket:
-            self.give_back(ticket)
-        elif record:
+    def cancel(self, ticket: int) -> None:
+        """Undo a request with a ticket, or prevent it if it has not been executed yet."""
+        self._recovery.tickets.cancelled.add(ticket)
+        self._flush_soon()
+
+    def undo(self, db: int, arguments: list[bytes], reply: bytes) -> bool:
+        """Undo a command without a copy whose client has gone. Return False if it has popped nothing."""
+        if record := undo_record(db, arguments, reply):
             self._recovery.undo(record)
-            asyncio.get_running_loop().call_soon(self._recovery.flush)
+            self._flush_soon()
         return bool(record)
 
-    def send(self, connection: RedisConnection, ticket: int, reply: bytes) -> None:
-        """Send the reply of a pop, and follow its delivery."""
-        if reply in NOTHING_POPPED:
-            connection.push(reply)
+    async def wait_for_peers(self) -> None:
+        """Stay in the majority until the peers have released their recent pops, and stopping peers all of theirs.
+
+        If the whole cluster stops, the next leader would otherwise deliver those elements again.
+        """
+        node = self._node
+        if not node.raft.leader or not node.raft.peers:
             return
-        if not self._pending:
-            asyncio.get_running_loop().call_later(POLL_S, self._poll)
-        delivery = _Delivery(connection, ticket)
-        self._pending.append(delivery)
-        connection.push(reply)
-        delivery.check_written()
+        last_index, recent = node.raft.log.last_index, None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PEERS_TIMEOUT_S):
+                while node.raft.leader or recent:
+                    if node.machine.applied_index >= last_index and not node.machine.is_applying:
+                        copies, of_stopping = self._recovery.find_copies(lambda peer: STOPPING_FIELD in peer.report)
+                        recent = (copies if recent is None else recent & copies) | of_stopping
+                        if not recent:
+                            return
+                    await asyncio.sleep(STOP_POLL_S)
+
+    def _flush_soon(self) -> None:
+        asyncio.get_running_loop().call_soon(self._recovery.flush)      # the pops of a pipeline return together
 
     def _poll(self) -> None:
-        self._pending = [delivery for delivery in self._pending if not self._settle(delivery)]
+        followed, self._followed = self._followed, []
+        for connection in followed:
+            if connection.poll_pops(self._max_stalled_polls):
+                self.follow(connection)
         self._recovery.flush()
-        if self._pending:
-            asyncio.get_running_loop().call_later(POLL_S, self._poll)
-
-    def _settle(self, delivery: _Delivery) -> bool:
-        """Release or return the elements if their fate is known, and return whether it is."""
-        connection = delivery.connection
-        delivery.check_written()
-        if not delivery.is_written:
-            if connection.finished:
-                self._recovery.give_back(delivery.ticket)
-            return connection.finished
-        delivery.polls += 1
-        if connection.finished or connection.received_us != delivery.received_us or delivery.polls > DELIVERED_POLLS:
-            self._recovery.release(delivery.ticket)
-            return True
-        return False

@@ -26,7 +26,7 @@ from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_
 from fastkv.api.redis.globs import set_max_steps
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
-from fastkv.api.redis.pop_delivery import PopDeliveries
+from fastkv.api.redis.pop_delivery import STOPPING_FIELD, PopDeliveries, finish_after_pops
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.scripts.script_calls import ScriptCalls
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
@@ -107,7 +107,7 @@ class RedisServer:
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
         node.peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
-        self.pops, self.block = PopDeliveries(node.pop_recovery), node.commands.block
+        self.pops, self.block = PopDeliveries(node, config), node.commands.block
         node.commands.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
@@ -153,8 +153,9 @@ class RedisServer:
             del self._guests[connection]
 
     def report(self) -> dict[str, Any]:
-        """Return what the peers need to agree on a master."""
-        return {master.REPORT_FIELD: self._clients.masters.report.encode()}
+        """Return what the peers need to agree on a master, and to stop together with this node."""
+        stopping = {STOPPING_FIELD: True} if self._closing else {}
+        return {master.REPORT_FIELD: self._clients.masters.report.encode(), **stopping}
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node. The cluster port is left to `drain_cluster_port`."""
@@ -189,20 +190,28 @@ class RedisServer:
 
     def _finish_connections(self, *, on_cluster_port: bool) -> None:
         """Close each connection after the replies to its accepted commands."""
-        for connection, session in list(self.connections.items()):
-            if session.info.on_cluster_port == on_cluster_port:
+        closing = [each for each in self.connections if each.session.info.on_cluster_port == on_cluster_port]
+        if any(connection.has_kept_pops for connection in closing):
+            for connection in closing:
+                connection.stop_popping()
+            self._spawn(finish_after_pops(closing))
+        else:
+            for connection in closing:
                 connection.finish()
 
     async def settle_pops(self) -> None:
         """Wait until no popped elements are kept for this node, or the leader would return even delivered ones."""
         while self._tasks or self._node.commands.has_batches or self.pops.busy:  # noqa: ASYNC110
             await asyncio.sleep(CLOSE_POLL_S)
+        await self.pops.wait_for_peers()
 
     async def close(self) -> None:
         """Stop listening, send the remaining replies within the request timeout, and close every connection."""
         self.stop_accepting()
         self.stop_reading()
         self._close_cluster_port()
+        for connection in list(self.connections):       # even if its client has just popped
+            connection.finish()
         self.failover.stop()
         self._slot_follower.stop()
         with contextlib.suppress(TimeoutError):

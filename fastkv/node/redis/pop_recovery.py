@@ -1,29 +1,38 @@
-"""Returns the popped elements that have not reached this node's clients, and those kept for nodes that are gone.
+"""Tells the leader which popped elements have reached this node's clients, and recovers those of nodes that are gone.
 
-`_core/redis/internal_commands/kept_pops.pyx` has the commands. All are idempotent, so they are simply retried. See
-docs/adr/0067.
+`_core/redis/leader/pop_copies.pyx` has the commands, and `_core/redis/internal_commands/kept_pops.pyx` those for pops
+without a copy and for protocol version 11. All are idempotent, so they are simply retried. See docs/adr/0067.
 """
 
 import logging
 from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
+from hashlib import blake2b
 from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.connection.command_ingress import CommandIngress
-from fastkv._core.redis.internal_commands.kept_pops import KEEP, RECOVER, RELEASE, RETURN
-from fastkv._core.redis.requests import ENCODED_REPLY, decode_list, encode_list
+from fastkv._core.redis.connection.pop_tickets import TicketSets
+from fastkv._core.redis.internal_commands import kept_pops
+from fastkv._core.redis.leader.pop_copies import CANCEL, RECOVER, RELEASE, RETURN, TICKET_SET, holder_of
+from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch, decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip
-from fastkv.node.interfaces import NodeParameters
+from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.node.upgrade import push_for_record
 from fastkv.raft import LEADER, Raft
 
 log = logging.getLogger(__name__)
 
-TICKETS_PER_RELEASE: Final = 1000
+type Command = list[bytes]
+
+TICKET_BYTES_PER_COMMAND: Final = 16 * TICKET_SET.size
+"""The leader may have to rewrite a record for each set."""
 MAX_IN_FLIGHT: Final = 64
+GROUP_SIZE: Final = 64
+FIRST_UNDO_TICKET: Final = 1 << 63
 
 
 class PopRecovery:
@@ -41,44 +50,49 @@ class PopRecovery:
         run: str,
     ) -> None:
         self._parameters, self._raft, self._machine = parameters, raft, machine
-        self._ingress, self._gossip, self._kept = ingress, gossip, ingress.engine.kept_pops
+        self._ingress, self._gossip = ingress, gossip
+        self._copies, self._old_copies = ingress.engine.copies, ingress.engine.kept_pops
         self._sink = CallbackSink(outbox, _reraise)
-        self._holder = _holder_of(parameters.node_id, run)
-        self._last_ticket = self._now = self._retry_at = self._in_flight = self._searched_term = 0
-        self._released: list[int] = []
-        self._returned: list[list[bytes]] = []
-        self._unsent: deque[list[bytes]] = deque()
-        self._missed_since: dict[bytes, int] = {}
-        """On the leader, the tick since which each holder has had no recent status."""
-        self._recovering: set[bytes] = set()
+        self._name = _name_of(parameters.node_id, run)
+        self._holder = _holder_named(self._name)
+        self.tickets = ingress.tickets
+        self.tickets.holder = int.from_bytes(self._holder, "little")
+        ingress.add_releases = self._add_releases
+        self._undo_ticket = FIRST_UNDO_TICKET
+        self._now = self._retry_at = self._in_flight = self._searched_term = 0
+        self._undone: list[Command] = []
+        self._unsent: deque[Command] = deque()
+        self._missed_since: dict[tuple[bytes, bytes], int] = {}
+        """On the leader, the command that recovers each holder without a recent status, and since which tick."""
+        self._recovering: set[tuple[bytes, bytes]] = set()
         self.returned_count = 0
         """The elements that were pushed back at this node's request."""
 
     @property
     def busy(self) -> bool:
         """Whether a release or a return is not committed yet."""
-        return bool(self._released or self._returned or self._unsent or self._in_flight)
+        return self._has_unsent or self._in_flight > 0
 
-    def new_ticket(self) -> tuple[int, list[bytes]]:
-        """Return a ticket for a pop, and the arguments to put before the pop's own.
+    @property
+    def _has_unsent(self) -> bool:
+        tickets = self.tickets
+        return any((tickets.released, tickets.returned, tickets.cancelled, self._undone, self._unsent))
 
-        If the pop may have taken elements, the caller must pass the ticket to `release` or `give_back`.
-        """
-        self._last_ticket += 1
-        return self._last_ticket, [KEEP, self._holder, _encode(self._last_ticket)]
-
-    def release(self, ticket: int) -> None:
-        """Forget the elements of a pop, because its client has them."""
-        self._released.append(ticket)
-
-    def give_back(self, ticket: int) -> None:
-        """Undo a pop, or prevent it if it has not been executed yet."""
-        self._returned.append([RETURN, self._holder, _encode(ticket)])
+    def issue_old_ticket(self) -> tuple[int, Command]:
+        """Return a ticket for a pop under protocol version 11, and the arguments to put before the pop's own."""
+        ticket = self.tickets.issue(is_old=True)
+        return ticket, [kept_pops.KEEP, self._name, _encode(ticket)]
 
     def undo(self, record: list[bytes]) -> None:
         """Undo a pop that was not kept. `record` comes from `undo_record`."""
-        self._last_ticket += 1
-        self._returned.append([RETURN, self._holder, _encode(self._last_ticket), encode_list(record)])
+        self._undo_ticket += 1
+        self._undone.append([kept_pops.RETURN, self._name, _encode(self._undo_ticket), encode_list(record)])
+
+    def find_copies(self, is_wanted: Callable[[PeerStatus], bool]) -> tuple[set[bytes], set[bytes]]:
+        """Return the keys of the applied copies of all running peers, and of those whose status `is_wanted`."""
+        peers = {int.from_bytes(_holder_named(name), "little"): status for name, status in self._running_peers()}
+        found = {key for key in self._copies.find_applied() if holder_of(key) in peers}
+        return found, {key for key in found if is_wanted(peers[holder_of(key)])}
 
     def tick(self, now: int) -> None:
         """Send what is due and, on the leader, look for holders that are gone."""
@@ -86,81 +100,129 @@ class PopRecovery:
         machine = self._machine
         if self._raft.role == LEADER and machine.applied_term == self._raft.term and not machine.is_applying:
             self._recover_gone_holders()
-        if self._released or self._returned or self._unsent:
-            self.flush()
+        if self._unsent:
+            self._send_unsent()
 
     def flush(self) -> None:
         """Send the releases and returns now, unless one has just failed."""
-        released, returned, self._released, self._returned = self._released, self._returned, [], []
-        for start in range(0, len(released), TICKETS_PER_RELEASE):
-            self._unsent.append([RELEASE, self._holder, *map(_encode, released[start : start + TICKETS_PER_RELEASE])])
-        self._unsent.extend(sorted(returned, reverse=True))
+        tickets, undone, self._undone = self.tickets, self._undone, []
+        self._unsent.extend(self._commands_for(RELEASE, tickets.released))
+        self._unsent.extend(self._commands_for(CANCEL, tickets.cancelled))
+        self._unsent.extend(self._commands_for(RETURN, tickets.returned))
+        self._unsent.extend(reversed(undone))
+        self._send_unsent()
+
+    def _add_releases(self, batch: CommandBatch) -> None:
+        """Put the releases before the commands of a batch, of which one may have caused them."""
+        for command in self._commands_for(RELEASE, self.tickets.released):
+            self._send(batch, command)
+
+    def _commands_for(self, name: bytes, tickets: TicketSets) -> list[Command]:
+        """Empty `tickets`, and return the commands for them, the newest first."""
+        encoded, first_new = tickets.take(), self.tickets.first_new_group
+        if not first_new and 0 < len(encoded) <= TICKET_BYTES_PER_COMMAND:
+            return [[name, self._holder, encoded]]
+        sets = sorted(TICKET_SET.iter_unpack(encoded), reverse=True)
+        encoded = b"".join([TICKET_SET.pack(group, mask) for group, mask in sets if group >= first_new])
+        step = TICKET_BYTES_PER_COMMAND
+        commands = [[name, self._holder, encoded[at : at + step]] for at in range(0, len(encoded), step)]
+        for group, mask in sets:
+            if group < first_new:
+                commands += self._old_commands_for(name, group, mask)
+        return commands
+
+    def _old_commands_for(self, name: bytes, group: int, mask: int) -> list[Command]:
+        tickets = [_encode(group * GROUP_SIZE + at) for at in reversed(range(GROUP_SIZE)) if mask >> at & 1]
+        if name == RELEASE:
+            return [[kept_pops.RELEASE, self._name, *tickets]]
+        return [[kept_pops.RETURN, self._name, ticket] for ticket in tickets]
+
+    def _send_unsent(self) -> None:
         if self._now < self._retry_at or not self._machine.capabilities.redis_effects:
             return
         while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
-            command = self._unsent.popleft()
-            self._in_flight += 1
-            if _has_record(command) and not self._machine.capabilities.pop_records:
-                db, push = push_for_record(decode_list(command[3]))
-                request_id = self._sink.expect(partial(self._pushed, command))
-                batch.add(self._sink, request_id, [push], db=db)
-            else:
-                batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
+            self._send(batch, self._unsent.popleft())
 
-    def _pushed(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _send(self, batch: CommandBatch, command: Command) -> None:
+        self._in_flight += 1
+        if _has_record(command) and not self._machine.capabilities.pop_records:
+            db, push = push_for_record(decode_list(command[3]))
+            batch.add(self._sink, self._sink.expect(partial(self._pushed, command)), [push], db=db)
+        else:
+            batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
+
+    def _pushed(self, command: Command, status: int, flags: int, revision: int, payload: bytes) -> None:
         if status == Status.OUTCOME_UNKNOWN:        # an ordinary push must not be repeated
             self._in_flight -= 1
             _log_loss(command, payload.decode())
         else:
             self._answered(command, status, flags, revision, b":0" if status == Status.OK else payload)
 
-    def _answered(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _answered(self, command: Command, status: int, flags: int, revision: int, payload: bytes) -> None:
         self._in_flight -= 1
-        if _has_record(command) and status == Status.OK:
-            self.release(int.from_bytes(command[2], "big"))
+        if status == Status.OK and command[0] == RELEASE:
+            return
+        is_recovery = command[0] in (RECOVER, kept_pops.RECOVER)
+        if is_recovery:
+            self._recovering.discard((command[0], command[1]))      # the leader continues while the holder has records
+        if status == Status.OK:
+            count, *more = map(int, payload.split(b":")[1:])
+            self._count_returned(command, count)
+            if any(more) and not is_recovery:
+                self._unsent.appendleft(command)
         elif _has_record(command) and flags & ENCODED_REPLY:
             _log_loss(command, payload[1:].decode().strip())
-            return
-        if status == Status.OK and (count := int(payload[1:])):
-            self.returned_count += count
-            log.warning("returned %d popped elements that %s may not have delivered", count, command[1].decode())
-        elif status != Status.OK:
+        else:
             self._retry_at = self._now + self._parameters.status_ticks
             if flags & ENCODED_REPLY:
-                log.error("cannot return popped list elements, and will retry: %s", payload[1:].decode().strip())
-        if command[0] == RECOVER:
-            self._recovering.discard(command[1])        # the leader continues while the holder has records
-        elif status != Status.OK:
-            self._unsent.append(command)
+                log.error("cannot return popped elements, and will retry: %s", payload[1:].decode().strip())
+            if not is_recovery:
+                self._unsent.append(command)
+
+    def _count_returned(self, command: Command, count: int) -> None:
+        if _has_record(command):
+            self._unsent.append([kept_pops.RELEASE, self._name, command[2]])
+        if count:
+            self.returned_count += count
+            by_whom = "this node has" if command[1] in (self._holder, self._name) else "a lost node may have"
+            log.warning("returned %d popped elements that %s not delivered", count, by_whom)
 
     def stop(self) -> None:
         """Log the elements of which only this process has a copy."""
-        for command in filter(_has_record, (*self._returned, *self._unsent)):
+        for command in filter(_has_record, (*self._undone, *self._unsent)):
             _log_loss(command, "the node is stopping")
+
+    def _running_peers(self) -> Iterator[tuple[bytes, PeerStatus]]:
+        for peer, status in self._gossip.recent_statuses(self._now).items():
+            if status.clocks is not None:
+                yield _name_of(peer, status.clocks.run), status
 
     def _recover_gone_holders(self) -> None:
         if self._machine.table.shard.position:      # on a standby, the holders are the source's nodes
             return
         if self._searched_term != self._raft.term:
             self._searched_term, self._missed_since = self._raft.term, {}
-            self._kept.find_holders()
-        if not self._kept.holders:
+            self._old_copies.find_holders()
+        self._copies.load()
+        if not self._copies.holders and not self._old_copies.holders:
+            self._missed_since.clear()
             return
-        now, statuses = self._now, self._gossip.recent_statuses(self._now)
-        alive = {_holder_of(peer, status.clocks.run) for peer, status in statuses.items() if status.clocks is not None}
-        missed = sorted(self._kept.holders - alive - {self._holder})
-        self._missed_since = {holder: self._missed_since.get(holder, now) for holder in missed}
-        for holder, since in self._missed_since.items():
-            if now - since >= self._parameters.status_expiry_ticks and holder not in self._recovering:
-                self._recovering.add(holder)
-                self._unsent.append([RECOVER, holder])
+        running = {self._name, *(name for name, _ in self._running_peers())}
+        holders = {holder.to_bytes(8, "little") for holder in self._copies.holders}
+        missed = [(RECOVER, holder) for holder in sorted(holders.difference(map(_holder_named, running)))]
+        missed += [(kept_pops.RECOVER, name) for name in sorted(self._old_copies.holders - running)]
+        self._missed_since = {command: self._missed_since.get(command, self._now) for command in missed}
+        for command, since in self._missed_since.items():
+            if self._now - since >= self._parameters.status_expiry_ticks and command not in self._recovering:
+                self._recovering.add(command)
+                self._unsent.append(list(command))
 
 
-def _has_record(command: list[bytes]) -> bool:
-    return command[0] == RETURN and len(command) > 3
+def _has_record(command: Command) -> bool:
+    return command[0] == kept_pops.RETURN and len(command) > 3
 
 
-def _log_loss(command: list[bytes], reason: str) -> None:
+def _log_loss(command: Command, reason: str) -> None:
     db, *_ = decode_list(command[3])
     log.error(
         "elements that were popped from a key in database %d for a disconnected client may be lost, because pushing "
@@ -168,8 +230,12 @@ def _log_loss(command: list[bytes], reason: str) -> None:
     )  # fmt: skip
 
 
-def _holder_of(node_id: str, run: str) -> bytes:
+def _name_of(node_id: str, run: str) -> bytes:
     return f"{node_id}/{run}".encode()
+
+
+def _holder_named(name: bytes) -> bytes:
+    return blake2b(name, digest_size=8).digest()
 
 
 def _encode(ticket: int) -> bytes:

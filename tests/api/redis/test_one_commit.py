@@ -38,7 +38,7 @@ def execute(served, parts):
     return replies, list(iter(lambda: subscriber.answer()[2], b"end")), entries
 
 
-@pytest.mark.parametrize(("name", "keeps_pops"), [*((name, False) for name in UNITS), ("pops", True)])
+@pytest.mark.parametrize(("name", "keeps_pops"), [*((name, True) for name in UNITS), ("pops", False)])
 def test_a_pipeline_takes_at_most_two_commits(served, share, name, keeps_pops):
     commands = [command.format(n=number) for number in range(1, 21) for command in UNITS[name]]
     *together, entries = execute(share(server={"redis_pop_recovery": keeps_pops}), [commands])

@@ -27,20 +27,14 @@ NEED_RESTART = (DRAMATIQ, ARQ, CHANNELS)
 
 
 @pytest.fixture
-def server_settings() -> dict[str, object]:
-    """Return the nodes' `server` section. A test overrides this with a parameter of the same name."""
-    return {}
-
-
-@pytest.fixture
-def cluster(tmp_path: Path, server_settings: dict[str, object]) -> Iterator[Cluster]:
-    with queue_cluster(tmp_path, **server_settings) as started:
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with queue_cluster(tmp_path) as started:
         yield started
 
 
 @contextmanager
-def losing_a_reply(cluster: Cluster, directory: Path, library: Library) -> Iterator[Application]:
-    """Kill the workers' node as it hands out VICTIM, and yield once the workers have run later jobs on another node."""
+def losing_a_reply(cluster: Cluster, directory: Path, library: Library, pattern: str = VICTIM) -> Iterator[Application]:
+    """Kill the workers' node at an exchange about VICTIM. Yield once they have run later jobs on another node."""
     doomed = cluster.leader()
     survivors = [node.raft_port for node in cluster if node is not doomed]
     with (
@@ -50,10 +44,10 @@ def losing_a_reply(cluster: Cluster, directory: Path, library: Library) -> Itera
         application.start_workers(forwarder.port)
         application.start_producer(survivors[0])
         # arq reads the job's name before it claims the job.
-        forwarder.intercept((rf"PSETEX.*in-progress:{VICTIM}" if library is ARQ else VICTIM).encode(), doomed.kill)
+        forwarder.intercept((rf"PSETEX.*in-progress:{VICTIM}" if library is ARQ else pattern).encode(), doomed.kill)
         application.submit([VICTIM])
         application.wait_until(forwarder.intercepted.is_set, lambda: "a worker to take the job")
-        if library in NEED_RESTART:
+        if library in NEED_RESTART or pattern != VICTIM:
             application.kill_workers()
             application.start_workers(forwarder.port)
         application.submit(LATER_JOBS)
@@ -69,16 +63,15 @@ def test_the_library_recovers_the_job(cluster: Cluster, tmp_path: Path, library:
 
 
 @pytest.mark.parametrize("library", POPPING, ids=lambda library: library.name)
-def test_only_the_popped_job_is_lost(cluster: Cluster, tmp_path: Path, library: Library) -> None:
-    with losing_a_reply(cluster, tmp_path, library) as application:
-        assert sorted(application.journal("ran")) == sorted(LATER_JOBS)
-
-
-@pytest.mark.parametrize("server_settings", [{"redis_pop_recovery": True}], ids=["recovery"])
-@pytest.mark.parametrize("library", [CELERY, RQ_SEVERAL_QUEUES, SIDEKIQ, HUEY], ids=lambda library: library.name)
 @pytest.mark.sample
 def test_pop_recovery_returns_the_job_to_its_list(cluster: Cluster, tmp_path: Path, library: Library) -> None:
     with losing_a_reply(cluster, tmp_path, library) as application:
+        application.wait_for("ran", [VICTIM])
+
+
+@pytest.mark.parametrize("command", ["HGETALL", "MULTI"])
+def test_rq_gets_a_job_again_that_it_has_read_but_not_started(cluster: Cluster, tmp_path: Path, command: str) -> None:
+    with losing_a_reply(cluster, tmp_path, RQ_SEVERAL_QUEUES, f"{command}.*{VICTIM}") as application:
         application.wait_for("ran", [VICTIM])
 
 

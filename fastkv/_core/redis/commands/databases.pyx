@@ -292,6 +292,9 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
                 c.notify(borrow(key), EVENT_DEL)
                 if c.workspace.held_bytes - c.workspace.request_bytes > MAX_DIRECT_FLUSH_BYTES:
                     raise Abort(NEEDS_RANGES)
+    for key in c.copied_keys or ():         # also those that pops have emptied
+        if first_db <= db_of(<bytes>key, len(key)) < stop_db:
+            c.deleted_keys.append(key)
     c.db, c.slot, c.footprint = selected, slot, c.footprint or Footprint()
     c.footprint.has_flushed = True
     return c.reply.ok()

@@ -12,7 +12,9 @@ from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport NO_WAIT, clamp_range, timeout_of, to_count, to_integer, wrong_arity
-from fastkv._core.redis.helpers.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.helpers.pops cimport (
+    Keys, UNDO_LPUSH, UNDO_RPUSH, block_pop, copy_popped, open_first, to_positive,
+)
 from fastkv._core.redis.helpers.sampling cimport to_signed_count
 from fastkv._core.redis.slices cimport are_equal, empty, is_option
 from fastkv._core.state.changes.key_events cimport (
@@ -117,16 +119,20 @@ cdef int save_popped(Context c, Collection source, int side) except -1:
 
 
 cdef int pop_one(Context c, Collection source, int side) except -1:
+    cdef Py_ssize_t start = c.reply.length
     take(c, source.items, side)
+    copy_popped(c, source, UNDO_LPUSH if side == LEFT else UNDO_RPUSH, start)
     return save_popped(c, source, side)
 
 
 cdef int pop_many(Context c, Collection source, int side, int64_t count) except -1:
     cdef Tree items = source.items
+    cdef Py_ssize_t start = c.reply.length
     count = min(count, items.count)
     write_range(c, items, side, 0, count)
     if not count:
         return 0
+    copy_popped(c, source, UNDO_LPUSH if side == LEFT else UNDO_RPUSH, start)
     if side == LEFT:
         items.delete_range(0, count)
     else:

@@ -13,9 +13,10 @@ from fastkv._core.redis.collections.collection cimport (
 )
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, POPS_AT_RANDOM, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_count, to_cursor, to_integer
 from fastkv._core.redis.helpers.hashed_items cimport PART, delete_names, write_name, write_names
+from fastkv._core.redis.helpers.pops cimport UNDO_SADD, copy_popped
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
 from fastkv._core.state.changes.key_events cimport (
@@ -128,7 +129,7 @@ cdef int smove(Context c, Arguments arguments) except -1:
 
 cdef int spop(Context c, Arguments arguments) except -1:
     cdef Collection source
-    cdef Py_ssize_t _, position
+    cdef Py_ssize_t _, position, start = c.reply.length
     cdef int64_t count
     if arguments.count > 3:
         raise ReplyError(SYNTAX)
@@ -141,12 +142,15 @@ cdef int spop(Context c, Arguments arguments) except -1:
     c.notify(source.key, EVENT_SPOP)
     if count >= source.items.count:
         write_members(c, source.items)
-        c.delete(source.key)
+        copy_popped(c, source, UNDO_SADD, start)
+        c.workspace.vacate(c.writable(source.key), 0)       # `delete` would also drop the copies of earlier pops
+        c.detach(source.key)
         return c.notify(source.key, EVENT_DEL)
     for _ in range(count):
         position = <Py_ssize_t>(c.random() % <uint64_t>source.items.count)
         write_name(c, source.items.key_at(position))
         source.items.delete_range(position, position + 1)
+    copy_popped(c, source, UNDO_SADD, start)
     return source.save()
 
 
@@ -374,7 +378,7 @@ commands.add(
     smove, 4, WRITES, Spec(TWO_KEYS, "RW access delete", "RW insert", flags="fast"),
     "SMOVE source destination member.")
 commands.add(
-    spop, -2, WRITES, Spec(ONE_KEY, "RW access delete", flags="fast", tips="nondeterministic_output"),
+    spop, -2, WRITES | POPS_AT_RANDOM, Spec(ONE_KEY, "RW access delete", flags="fast", tips="nondeterministic_output"),
     "SPOP key [count].")
 commands.add(
     srandmember, -2, 0, Spec(ONE_KEY, "RO access", flags="", tips="nondeterministic_output"),

@@ -13,10 +13,11 @@ from fastkv._core.redis.collections.collection cimport (
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
-    BATCH_ENTRIES, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
+    BATCH_ENTRIES, FLAT, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
 )
-from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, REMOVES_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport clamp_range, to_integer
+from fastkv._core.redis.helpers.pops cimport UNDO_ZADD, copy_popped
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.state.changes.key_events cimport (
     EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
@@ -223,12 +224,26 @@ cdef int zrangestore(Context c, Arguments arguments) except -1:
     return save_result(c, result, EVENT_ZRANGESTORE)
 
 
+cdef int copy_selected(Context c, Selection found) except -1:
+    """Copy the members that a script is about to remove, if it can have read them."""
+    cdef Py_ssize_t start = c.reply.length
+    if found.stop - found.start > c.workspace.work - c.request_work:
+        c.popped = None
+        return 0
+    write_range(c, found.zset, found.start, found.stop, False, FLAT)
+    copy_popped(c, found.zset, UNDO_ZADD, start)
+    c.reply.length = start
+    return 0
+
+
 cdef int remove_selected(Context c, Arguments arguments, Kind kind, int event) except -1:
     cdef Selection found = select_range(c, arguments, 1, kind, False)
     cdef Collection zset = found.zset
     cdef Py_ssize_t count = found.stop - found.start
     if not count:
         return c.reply.integer(0)
+    if c.popped is not None:
+        copy_selected(c, found)
     if count > max(<Py_ssize_t>MANY_MEMBERS, zset.items.count - count):
         # Copy the smaller part, and leave the old pages to the garbage collector.
         zset = create_collection(c, zset.key, KeyType.TYPE_SORTED_SET)
@@ -275,11 +290,11 @@ commands.add(
     zrangestore, -5, WRITES, Spec(TWO_KEYS, "OW update", "RO access", flags="denyoom"),
     "ZRANGESTORE destination source start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count].")
 commands.add(
-    zremrangebyrank, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""),
+    zremrangebyrank, 4, WRITES | WRITE_ONLY | REMOVES_MEMBERS, Spec(ONE_KEY, "RW delete", flags=""),
     "ZREMRANGEBYRANK key start stop.")
 commands.add(
-    zremrangebyscore, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""),
+    zremrangebyscore, 4, WRITES | WRITE_ONLY | REMOVES_MEMBERS, Spec(ONE_KEY, "RW delete", flags=""),
     "ZREMRANGEBYSCORE key min max.")
 commands.add(
-    zremrangebylex, 4, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags=""),
+    zremrangebylex, 4, WRITES | WRITE_ONLY | REMOVES_MEMBERS, Spec(ONE_KEY, "RW delete", flags=""),
     "ZREMRANGEBYLEX key min max.")

@@ -15,9 +15,9 @@ from fastkv._core.redis.collections.member_index cimport (
 )
 from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, REMOVES_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport timeout_of, to_count, to_cursor, to_double, wrong_arity
-from fastkv._core.redis.helpers.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.helpers.pops cimport Keys, UNDO_ZADD, block_pop, copy_popped, open_first, to_positive
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.reply cimport format_double
 from fastkv._core.redis.slices cimport borrow, is_option, skip
@@ -189,6 +189,18 @@ cdef int zincrby(Context c, Arguments arguments) except -1:
     return add(c, arguments, INCR)
 
 
+cdef int copy_member(Context c, Collection zset, Key member) except -1:
+    """Copy a member that a script is about to remove, and may return."""
+    cdef Py_ssize_t start = c.reply.length
+    cdef double score = 0
+    if seek_member(zset, member, &score).found:
+        c.reply.string(member)
+        c.reply.number(score)
+        copy_popped(c, zset, UNDO_ZADD, start)
+        c.reply.length = start
+    return 0
+
+
 cdef int zrem(Context c, Arguments arguments) except -1:
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef Py_ssize_t i, removed = 0
@@ -196,6 +208,8 @@ cdef int zrem(Context c, Arguments arguments) except -1:
         return c.reply.integer(0)
     for i in range(2, arguments.count):
         c.workspace.spend(1)
+        if c.popped is not None:
+            copy_member(c, zset, arguments.at(i))
         removed += remove_member(zset, arguments.at(i))
     if removed:
         c.notify(zset.key, EVENT_ZREM)
@@ -298,7 +312,7 @@ cdef int zscan(Context c, Arguments arguments) except -1:
 
 cdef int pop_members(Context c, Collection zset, Py_ssize_t count, bint highest, Layout layout) except -1:
     """Remove at least one member from an end, and write them without a header."""
-    cdef Py_ssize_t start = zset.items.count - count if highest else 0
+    cdef Py_ssize_t start = zset.items.count - count if highest else 0, reply_start = c.reply.length
     cdef Node path
     cdef Key entry
     if count == 1:                  # the usual case reads its entry only once
@@ -310,6 +324,7 @@ cdef int pop_members(Context c, Collection zset, Py_ssize_t count, bint highest,
     else:
         write_range(c, zset, start, start + count, highest, layout)
         remove_range(zset, start, start + count)
+    copy_popped(c, zset, UNDO_ZADD, reply_start)
     c.notify(zset.key, EVENT_ZPOPMAX if highest else EVENT_ZPOPMIN)
     return zset.save()
 
@@ -399,7 +414,9 @@ commands.add(
 commands.add(
     zincrby, 4, WRITES, Spec(ONE_KEY, "RW access update", flags="denyoom fast"),
     "ZINCRBY key increment member.")
-commands.add(zrem, -3, WRITES | WRITE_ONLY, Spec(ONE_KEY, "RW delete", flags="fast"), "ZREM key member [member ...].")
+commands.add(
+    zrem, -3, WRITES | WRITE_ONLY | REMOVES_MEMBERS, Spec(ONE_KEY, "RW delete", flags="fast"),
+    "ZREM key member [member ...].")
 commands.add(zcard, 2, 0, Spec(ONE_KEY, "RO", flags="fast"), "ZCARD key.")
 commands.add(zscore, 3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZSCORE key member.")
 commands.add(zmscore, -3, 0, Spec(ONE_KEY, "RO access", flags="fast"), "ZMSCORE key member [member ...].")

@@ -15,7 +15,7 @@ cdef class ClientState:
     def __cinit__(self):
         global last_client_id
         last_client_id += 1
-        self.client, self.last_command = Client(last_client_id, NULL, 0, 0, 2, RESUMES), b""
+        self.client, self.last_command = Client(last_client_id, NULL, 0, 0, 2, RESUMES, NULL), b""
 
     def reset(self, *, bint stale):
         """Undo the client's choices, but keep what orders its reads and messages."""

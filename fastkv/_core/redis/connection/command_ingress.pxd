@@ -4,6 +4,7 @@ cimport cython
 
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.connection.pop_tickets cimport PopTickets
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.requests cimport CommandBatch
 
@@ -35,6 +36,8 @@ cdef class CommandIngress:
     cdef Arguments arguments            # for the connection that is dispatching
     cdef Arguments replies              # for the one that is writing the replies of a transaction
     cdef public bint wakes              # whether a request for the leader wakes the node
+    cdef readonly PopTickets tickets
+    cdef public object add_releases     # is called with a batch for the leader before it closes, if there are any
 
     # Return the open batch to which to add a request, or None if requests are refused; `refusal` then has the Status.
     # Reads may join writes, to keep their order.
@@ -50,6 +53,7 @@ cdef class CommandIngress:
     # What the cluster's protocol version allows.
     cdef bint has_effects(self) noexcept
     cdef bint has_protocol_9(self) noexcept
+    cpdef bint has_tickets(self) noexcept
     # Serve a batch from this node's local state: now, or once its records are in memory.
     cpdef object serve_stale(self, CommandBatch batch)
     # The same without waking the node, directly after `has_lease` has returned true.

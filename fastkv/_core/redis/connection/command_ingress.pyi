@@ -3,6 +3,7 @@ from enum import IntEnum
 from typing import final
 
 from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.redis.connection.pop_tickets import PopTickets
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.requests import CommandBatch
 
@@ -18,9 +19,12 @@ class CommandIngress:
     engine: Engine
     reader: Engine
     wakes: bool
+    tickets: PopTickets
+    add_releases: Callable[[CommandBatch], None] | None
     has_lease: Callable[[], bool] | None
     def __init__(self, ingress: Ingress, engine: Engine, read_time: Callable[[], tuple[int, bool]]) -> None: ...
     def refusal(self, writes: bool) -> int: ...
+    def has_tickets(self) -> bool: ...
     def open_writes(self) -> CommandBatch | None: ...
     def open_reads(self) -> CommandBatch | None: ...
     def serve_stale(self, batch: CommandBatch) -> None: ...

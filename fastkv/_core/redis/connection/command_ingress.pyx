@@ -14,10 +14,11 @@ from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiter
 from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.connection.pop_tickets cimport PopTickets
 from fastkv._core.redis.engine cimport (
     Engine, MAX_FETCHES, Position, SLICE_BYTES, continues_client, skip_position, start_position,
 )
-from fastkv._core.redis.requests cimport CommandBatch, deliver_reply
+from fastkv._core.redis.requests cimport CommandBatch, TICKETS_MIN_VERSION, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
@@ -40,6 +41,9 @@ cdef inline Py_ssize_t size_of(CommandBatch batch) noexcept:
 cdef CommandBatch close_writes(CommandIngress owner):
     """Return the open batch for the leader, and open a new one."""
     cdef CommandBatch batch = owner.writes
+    if owner.tickets.released.length and batch.members:     # they need no entry of their own then
+        owner.add_releases(batch)
+    owner.tickets.end_group()
     batch.close()
     owner.writes = CommandBatch()
     return batch
@@ -54,7 +58,7 @@ cdef class CommandIngress:
         self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
         self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
         self.arguments, self.replies = Arguments(), Arguments()
-        self.queue = deque()
+        self.queue, self.tickets = deque(), PopTickets()
 
     cpdef int refusal(self, bint writes) noexcept:
         """Return the Status with which a request is refused now, or OK."""
@@ -84,6 +88,10 @@ cdef class CommandIngress:
 
     cdef bint has_protocol_9(self) noexcept:
         return self.ingress.protocol_version >= PIPELINING_MIN_VERSION
+
+    cpdef bint has_tickets(self) noexcept:
+        """Return whether the leader can read a RECORD_TICKET."""
+        return self.ingress.protocol_version >= TICKETS_MIN_VERSION
 
     cpdef CommandBatch open_writes(self):
         """Return the open batch for the leader, or None if writes are refused."""

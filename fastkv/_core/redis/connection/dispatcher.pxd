@@ -1,6 +1,6 @@
 # Sends a connection's commands to the engine, and puts their replies in order. See dispatcher.pyx.
 
-from libc.stdint cimport uint16_t, uint32_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.internal_key cimport Key
@@ -10,6 +10,7 @@ from fastkv._core.redis.connection.client_state cimport ClientState
 from fastkv._core.redis.connection.command_ingress cimport CommandIngress
 from fastkv._core.redis.connection.multi_queue cimport MultiQueue
 from fastkv._core.redis.connection.pipeline cimport Pipeline
+from fastkv._core.redis.connection.pop_tickets cimport Deliveries
 
 
 cdef enum Verdict:
@@ -26,6 +27,9 @@ cdef class Dispatcher(BaseConnection):
     cdef readonly ClientState state
     cdef Activity activity
     cdef bint keeps_pops            # server.redis_pop_recovery
+    cdef list semaphores            # the patterns of server.redis_semaphore_keys
+    cdef Deliveries deliveries      # None until the client pops
+    cdef uint64_t owner_ticket      # of the request that the owner is executing, or 0
     cdef Pipeline pipeline
     cdef readonly MultiQueue queue
     cdef uint32_t withheld          # how many of the last queued commands have no reply yet
@@ -46,6 +50,8 @@ cdef class Dispatcher(BaseConnection):
     cdef int confirm_queued(self) except -1
     # Write the replies of a transaction: to `withheld` commands, and then to its EXEC.
     cdef int reply_to_exec(self, uint32_t withheld, bytes reply) except -1
+    # Follow the delivery of the reply that has just been written.
+    cdef int follow_pop(self, uint64_t ticket) except -1
 
     # The subclass implements these.
     # Return the form of an error reply that is safe to send now. It may be empty, to be sent later.

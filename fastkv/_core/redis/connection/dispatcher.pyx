@@ -23,7 +23,7 @@ With lease reads, the leader serves a single read immediately. A pipeline is che
 from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport Status
+from fastkv._core.codes cimport EFFECTS_MIN_VERSION, Status
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.decimal cimport write_decimal
 from fastkv._core.frontend.base_connection cimport BaseConnection
@@ -37,23 +37,25 @@ from fastkv._core.redis.connection.multi_queue cimport MultiQueue
 from fastkv._core.redis.connection.pipeline cimport (
     EMPTY, JOINED, MESSAGE, MIGHT_BLOCK, ORDINARY, Pipeline, Request, RequestKind, SENT, STOPPED, STOPPING, TRANSACTION,
 )
+from fastkv._core.redis.connection.pop_tickets cimport Deliveries, PopTickets
 from fastkv._core.redis.context cimport (
-    AFTER_BLOCK, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS_ELEMENTS, RUNS_SCRIPT, SCANS, WRITES,
+    AFTER_BLOCK, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS, POPS_ELEMENTS, RUNS_SCRIPT, SCANS, WRITES,
 )
 from fastkv._core.redis.declared_slot cimport declared_slot
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.helpers.arguments cimport to_timeout_ms
 from fastkv._core.redis.requests cimport (
-    CANCELLED, CommandBatch, ENCODED_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
-    WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed,
+    CANCELLED, CommandBatch, ENCODED_REPLY, KEPT_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
+    WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed, write_ticket,
 )
-from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.redis.slices cimport are_equal, borrow, is_option
 from fastkv._core.state.shards.slots cimport MANY_SLOTS, NO_SLOT, Slots
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.marks import mark
 from fastkv._core.redis.commands import load
 from fastkv._core.redis.errors import DISCARDED, ReplyError
+from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY
 from fastkv._core.redis.requests import decode_list
 
 cdef enum:
@@ -68,6 +70,8 @@ cdef Command PUBLISH = find_command(b"publish", 7), SELECT = find_command(b"sele
 cdef Command OBJECT = find_command(b"object", 6)
 cdef Arguments PLACEHOLDER = Arguments([b"ping"])
 cdef bytes QUEUED = b"+QUEUED\r\n"
+cdef frozenset NOTHING_POPPED = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n"})
+cdef object FIRST_KEY = ONE_KEY, FIRST_KEYS = ALL_BUT_LAST
 
 
 cdef class Dispatcher(BaseConnection):
@@ -75,8 +79,24 @@ cdef class Dispatcher(BaseConnection):
 
     def resubmit(self, list arguments not None, bint is_muted):
         """Accept a command for the leader that the owner has admitted. It starts at `finish_command`."""
+        note_write(self, command_of(arguments), Arguments(arguments))
         add_stopped(self, command_of(arguments), Arguments(arguments))
         self.is_muted = is_muted
+
+    def take_ticket(self, list commands not None):
+        """Return the holder and a ticket for a request that the owner is about to execute; None if it needs none."""
+        cdef Command command
+        cdef int traits = 0
+        cdef bint pops_semaphore = False
+        for arguments in commands:
+            command = command_of(arguments)
+            if command is not None and command.traits & WRITES and command.accepts(len(arguments)):
+                pops_semaphore |= note_write(self, command, Arguments(arguments[:4]))
+                traits |= command.traits
+        if pops_semaphore or not needs_ticket(self, traits):
+            return None
+        self.owner_ticket = self.commands.tickets.issue()
+        return self.commands.tickets.holder, self.owner_ticket
 
     cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *:
         cdef Key name = arguments.at(0)
@@ -94,6 +114,8 @@ cdef class Dispatcher(BaseConnection):
         if self.state.checked is not None and command.name in self.state.checked:
             return FOR_OWNER
         self.state.last_command = command.name
+        if command.traits & POPS or self.deliveries is not None and command.traits & WRITES:
+            self.queue.pops_semaphore |= note_write(self, command, arguments) and self.queue.is_open
         if self.queue.is_open:
             return add_to_queue(self, command, arguments, nbytes)
         if self.state.fast_path == QUEUEING:
@@ -135,7 +157,7 @@ cdef class Dispatcher(BaseConnection):
             invariant(pipeline.stage == STOPPING, "a reply has overtaken that of an earlier request")
             self.fail_oldest(Status.OVERLOADED, b"")
         if flags & ENCODED_REPLY:
-            return answer_oldest(self, status, Key(body, body_bytes))
+            return answer_oldest(self, status, flags, Key(body, body_bytes))
         return self.fail_oldest(status, key_bytes(Key(body, body_bytes)))
 
     cdef int fail_oldest(self, uint16_t status, bytes text) except -1:
@@ -146,7 +168,7 @@ cdef class Dispatcher(BaseConnection):
             status, text = Status.TIMEOUT, b""
         self.pipeline.messages.pop(self.pipeline.head, None)
         if request.ticket and status == Status.OUTCOME_UNKNOWN:
-            self.owner.pops.give_back(request.ticket)
+            self.owner.pops.cancel(request.ticket)
         if status == Status.PERMISSION_DENIED:
             self.owner.denied(self.session, text, request.metric)
         cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION or self.is_muted)
@@ -182,9 +204,22 @@ cdef class Dispatcher(BaseConnection):
         count_if_error(self, reply)
         if reply.nbytes <= LONG_REPLY_BYTES:
             return self.out.put(reply.at, reply.nbytes)
+        if self.deliveries is not None and self.deliveries.is_lingering:
+            return 0
         self.send()
         self.activity.output_bytes += reply.nbytes
         return self.enqueue(key_bytes(reply))
+
+    cdef int follow_pop(self, uint64_t ticket) except -1:
+        cdef Deliveries deliveries = deliveries_of(self)
+        if self.transport is None or deliveries.is_lingering:
+            self.owner.pops.give_back(ticket)
+            return 0
+        deliveries.add(ticket)
+        if not deliveries.is_polled:
+            deliveries.is_polled = True
+            self.owner.pops.follow(self)
+        return 0
 
     cdef bytes without_resend(self, bytes error):
         raise NotImplementedError(type(self).__name__)
@@ -306,9 +341,13 @@ cdef inline bint may_use_lease(Dispatcher self) except -1:
 
 
 cdef inline int write_request(Dispatcher self, Request* request, Command command, Arguments arguments) except -1:
-    if self.keeps_pops and command.traits & POPS_ELEMENTS:
-        request.ticket, prefix = self.owner.pops.new_ticket()
-        return write_command(self.pipeline.records, Arguments(prefix + arguments[:]))
+    if not command.traits & (POPS | RUNS_SCRIPT) or command.traits & POPS and self.deliveries.is_semaphore:
+        return write_command(self.pipeline.records, arguments)
+    if needs_ticket(self, command.traits):
+        add_ticket(self, request)
+    elif self.keeps_pops and command.traits & POPS_ELEMENTS and has_old_tickets(self):
+        request.ticket, prefix = self.owner.pops.issue_old_ticket()
+        arguments = Arguments(prefix + arguments[:])
     return write_command(self.pipeline.records, arguments)
 
 
@@ -366,6 +405,62 @@ cdef Verdict send_message(Dispatcher self, Arguments arguments, Py_ssize_t nbyte
     else:
         refuse(self, PUBLISH.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
     return DISPATCHED
+
+
+# -- pop recovery ------------------------------------------------------------------------------------------------------
+
+cdef inline Deliveries deliveries_of(Dispatcher self):
+    if self.deliveries is None:
+        self.deliveries = Deliveries(self.commands.tickets)
+    return self.deliveries
+
+
+cdef bint note_write(Dispatcher self, Command command, Arguments arguments) except -1:
+    """Release the earlier pops that a command shows to be finished. Return whether it pops from a semaphore."""
+    cdef Deliveries deliveries = self.deliveries
+    cdef Py_ssize_t at = 1
+    if not command.traits & POPS:
+        if deliveries is not None and deliveries.received and arguments.count > 1 and are_equal(
+                arguments.at(1), borrow(deliveries.key)):
+            deliveries.release(deliveries.received)
+        return False
+    deliveries = deliveries_of(self)
+    if self.keeps_pops:
+        deliveries.release(deliveries.received)
+        if command.keys is not FIRST_KEY and command.keys is not FIRST_KEYS:
+            at = command.keys.at + 1
+        deliveries.set_key(arguments.at(at), self.semaphores)
+    return deliveries.is_semaphore
+
+
+cdef inline bint needs_ticket(Dispatcher self, int traits) noexcept:
+    """Return whether a request with commands of these traits may pop. The leader decides whether to keep a copy."""
+    return self.keeps_pops and (traits & POPS or may_publish(traits)) and self.commands.has_tickets()
+
+
+cdef inline bint has_old_tickets(Dispatcher self) noexcept:
+    """Return whether the leader may know KEEP. A node that has just started does not know the version yet."""
+    return not 0 < self.commands.ingress.protocol_version < EFFECTS_MIN_VERSION
+
+
+cdef inline int add_ticket(Dispatcher self, Request* request) except -1:
+    cdef PopTickets tickets = self.commands.tickets
+    request.ticket = tickets.issue()
+    return write_ticket(self.pipeline.records, tickets.holder, request.ticket)
+
+
+cdef inline bint is_kept(Dispatcher self, uint64_t ticket, uint16_t status, uint8_t flags, Key reply) except -1:
+    if not self.commands.tickets.is_old(ticket):
+        return flags & KEPT_REPLY != 0
+    return status == Status.OK and (reply.nbytes > 5 or key_bytes(reply) not in NOTHING_POPPED)
+
+
+cdef bint undo_pop(Dispatcher self, Request request, Key reply) except -1:
+    """Put back what a blocking command has popped for a client that has gone. Return whether there is anything."""
+    if request.ticket:
+        self.owner.pops.give_back(request.ticket)
+        return True
+    return self.owner.pops.undo(request.db, self.pipeline.oldest_command()[:], key_bytes(reply))
 
 
 # -- blocking commands -------------------------------------------------------------------------------------------------
@@ -429,7 +524,7 @@ cdef int finish_blocking(Dispatcher self, uint16_t status, uint8_t flags, Key bo
     if status == CANCELLED:
         reply_cancelled(self, b"" if blocked is None else blocked.error)
     elif flags & ENCODED_REPLY:
-        answer_oldest(self, status, body)
+        answer_oldest(self, status, flags, body)
     else:
         self.fail_oldest(status, key_bytes(body))
     self.blocked, self.finds_elements = None, blocked is not None and not blocked.has_blocked
@@ -513,6 +608,8 @@ cdef Verdict send_queue(Dispatcher self) except *:
             self.state.route = BY_LOG
         elif queue.message_count:
             hold_messages(self)
+        if needs_ticket(self, queue.traits) and not queue.pops_semaphore:
+            add_ticket(self, request)
         self.pipeline.records.put_u8(RECORD_TRANSACTION)
         self.pipeline.records.put_u32(0)        # no watches
         self.pipeline.records.put_u32(<uint32_t>queue.count)
@@ -600,17 +697,24 @@ cdef inline int finish_oldest(Dispatcher self, uint16_t status) except -1:
     return self.pipeline.finish_oldest(self.out)
 
 
-cdef int answer_oldest(Dispatcher self, uint16_t status, Key reply) except -1:
+cdef int answer_oldest(Dispatcher self, uint16_t status, uint8_t flags, Key reply) except -1:
     cdef Request request = self.pipeline.request(self.pipeline.head)[0]
     self.state.wrote &= self.pipeline.writes
     if request.kind == MESSAGE:
         return publish_oldest(self)
+    if request.ticket and not is_kept(self, request.ticket, status, flags, reply):
+        request.ticket = 0
+    self.finds_elements |= request.kind == MIGHT_BLOCK and status == Status.OK
     if request.kind == TRANSACTION:
         write_transaction(self, request.withheld, status, reply)
-    elif status == Status.OK and (request.ticket or request.kind == MIGHT_BLOCK):
-        write_popped(self, request, reply)
+    elif request.kind == MIGHT_BLOCK and status == Status.OK and self.is_gone() and undo_pop(self, request, reply):
+        mark("pop returned after disconnect")
+        request.ticket = 0
+        self.close()
     else:
         self.reply_first(reply)
+    if request.ticket:
+        self.follow_pop(request.ticket)
     return finish_oldest(self, status)
 
 
@@ -651,17 +755,4 @@ cdef int write_array(Dispatcher self, Key encoded_list) except -1:
     self.reply_first(borrow(b"\r\n"))
     for i in range(replies.count):
         self.reply_first(replies.at(i))
-    return 0
-
-
-cdef int write_popped(Dispatcher self, Request request, Key reply) except -1:
-    self.finds_elements |= request.kind == MIGHT_BLOCK
-    if request.kind == MIGHT_BLOCK and self.is_gone() and self.owner.pops.undo(
-            request.ticket, request.db, self.pipeline.oldest_command()[:], key_bytes(reply)):
-        mark("pop returned after disconnect")
-        self.close()
-    elif request.ticket:
-        self.owner.pops.send(self, request.ticket, b"" if self.is_muted else key_bytes(reply))
-    else:
-        self.reply_first(reply)
     return 0

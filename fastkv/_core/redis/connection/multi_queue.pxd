@@ -18,6 +18,7 @@ cdef class MultiQueue(WriteBuffer):
     cdef Py_ssize_t argument_count
     cdef Py_ssize_t local_count     # likewise, the other commands
     cdef Py_ssize_t message_count   # likewise, PUBLISH
+    cdef bint pops_semaphore        # likewise, whether one pops a key that is excluded from pop recovery
     cdef Py_ssize_t short_bytes     # a longer queue needs the session, and may reach a limit
     cdef Py_ssize_t text_limit_bytes, memory_limit_bytes
 
@@ -29,7 +30,7 @@ cdef class MultiQueue(WriteBuffer):
             self.slot = join_slots(self.slot, slot)
 
     cdef inline void reset(self) noexcept:
-        self.is_open = self.has_failed = self.needs_session = False
+        self.is_open = self.has_failed = self.needs_session = self.pops_semaphore = False
         self.length = self.count = self.argument_count = self.local_count = self.message_count = 0
         self.traits, self.db = 0, -1
         self.slot = NO_SLOT

@@ -16,11 +16,13 @@ from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.requests cimport Client, CommandBatch, MAY_BLOCK, Member, borrow_arguments
+from fastkv._core.redis.requests cimport (
+    Client, CommandBatch, MAY_BLOCK, Member, RECORD_TICKET, TICKET_BYTES, borrow_arguments,
+)
 from fastkv._core.redis.slices cimport skip
 
 cdef enum:
-    KEEP_ARGUMENTS = 3              # before the command of a kept pop; see `kept_pops.pyx`
+    KEEP_ARGUMENTS = 3              # before a pop with an old ticket; see `kept_pops.pyx`
 
 cdef int[5] NEXT_STAGES = [
     1 << <int>JOINED | 1 << <int>STOPPED, 1 << <int>SENT, 1 << <int>STOPPING, 1 << <int>STOPPED, 1 << <int>JOINED]
@@ -82,12 +84,16 @@ cdef class Pipeline(Member):
         return self.move(STOPPED) if number + 1 == self.end else 0
 
     cdef Arguments oldest_command(self):
-        cdef Key record = skip(self.record(self.head), 1)
+        cdef Key record = self.record(self.head)
+        cdef bint has_ticket_record = record.at[0] == RECORD_TICKET
         cdef Arguments arguments = Arguments()
         cdef Cursor cursor
+        record = skip(record, 2 + TICKET_BYTES if has_ticket_record else 1)
         cursor_init(&cursor, record.at, record.nbytes)
         borrow_arguments(&cursor, arguments)
-        return Arguments(arguments[KEEP_ARGUMENTS:]) if self.request(self.head).ticket else arguments
+        if self.request(self.head).ticket and not has_ticket_record:
+            return Arguments(arguments[KEEP_ARGUMENTS:])
+        return arguments
 
     cdef CommandBatch blocking_batch(self, Sink sink):
         cdef CommandBatch batch = CommandBatch()

@@ -36,7 +36,8 @@ from fastkv._core.redis.connection.dispatcher cimport (
 )
 from fastkv._core.redis.connection.multi_queue cimport MultiQueue
 from fastkv._core.redis.connection.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
-from fastkv._core.redis.context cimport Command, LOCAL
+from fastkv._core.redis.connection.pop_tickets cimport Deliveries
+from fastkv._core.redis.context cimport Command, LOCAL, POPS, RUNS_SCRIPT
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport is_option
 
@@ -173,11 +174,12 @@ cdef class RedisConnection(Dispatcher):
     cdef uint32_t owner_withheld        # `withheld` for the EXEC that the owner is executing
     cdef bint is_yielding               # a slice was used up, and `_resume` is scheduled
     cdef int slice_commands             # that this node has executed itself since the last yield
+    cdef bint is_winding_down           # see `stop_popping`
     cdef bint eof                       # the client has shut down its sending side
     cdef public object on_input         # None, or called when further commands may have been received
     cdef public object on_command       # None, or called with the arguments of each command as it starts
     cdef public object on_idle          # None, or called when all commands have their replies, before those are sent
-    cdef readonly uint32_t received_us  # when the last input arrived
+    cdef uint32_t received_us           # when the last input arrived
     cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
     cdef Py_ssize_t pipeline_limit_bytes
 
@@ -187,6 +189,7 @@ cdef class RedisConnection(Dispatcher):
         self.reader, self.commands, self.owner = RequestReader(limits.client_frame_bytes), commands, owner
         self.pipeline_limit_bytes, self.activity = limits.pipeline_bytes, commands.engine.activity
         self.state, self.pipeline, self.keeps_pops = ClientState(), Pipeline(), config.server.redis_pop_recovery
+        self.semaphores = owner.pops.semaphores
         self.queue = MultiQueue(limits.client_frame_bytes, limits.request_memory_bytes)
 
     cdef int move(self, Phase phase, Rejection rejection=None) except -1:
@@ -201,7 +204,7 @@ cdef class RedisConnection(Dispatcher):
     @property
     def may_wait(self):
         """Whether a command may wait for a key, a rate limit or a pause. It may not once the connection is ending."""
-        return self.phase in (SERVING, REJECTING) and not self.eof
+        return self.phase in (SERVING, REJECTING) and not self.eof and not self.is_winding_down
 
     cdef int stop_waiting(self) except -1:
         if self.pacer is not None and self.pacer.cancel() and not self.is_yielding:
@@ -269,6 +272,8 @@ cdef class RedisConnection(Dispatcher):
     def connection_lost(self, exc):
         self.move(CLOSING)
         self.forget_transport()
+        if self.deliveries is not None:
+            self.deliveries.end()
         self.drop_commands()
         self.release_memory()
         self.owner.connection_lost(self)
@@ -294,6 +299,10 @@ cdef class RedisConnection(Dispatcher):
             self.burst.is_pipelined = self.is_long_burst()
             self.burst.may_have_effects &= self.burst.is_pipelined and not self.burst.is_transaction
             self.burst.nbytes, self.burst.has_exec = 0, False
+            if self.deliveries is not None:
+                self.deliveries.received = self.deliveries.written
+        if self.deliveries is not None:
+            self.deliveries.has_input = True
         self.burst.is_transaction = False
         self.burst.nbytes += nbytes
         self.activity.input_bytes += nbytes
@@ -311,7 +320,9 @@ cdef class RedisConnection(Dispatcher):
         """Stay open while replies are pending: a client such as `printf … | nc` half-closes and then reads them."""
         self.eof = True
         self.stop_waiting()
-        return self.direct and (not self.is_idle() or self.has_backlog())
+        if self.direct and self.is_idle() and not self.has_backlog():
+            self.close()
+        return self.direct
 
     def pause_writing(self):
         """Stop dispatching commands, because the client is not reading its replies."""
@@ -399,7 +410,7 @@ cdef class RedisConnection(Dispatcher):
     cdef bint can_resume(self) except -1:
         if self.pipeline.stage != STOPPED or self.blocked is not None or self.waits_for != NOTHING:
             return False
-        return self.transport is not None and not self.transport.is_closing()
+        return self.transport is not None and not self.is_shut()
 
     cdef int continue_stopped(self) except -1:
         if self.state.fast_path != OFF or not self.pipeline.writes:
@@ -434,6 +445,9 @@ cdef class RedisConnection(Dispatcher):
         self.burst.is_pipelined |= not is_last
         if self.pipeline.stage > JOINED or self.limited and self.waits_for_limits():
             return False
+        if self.is_winding_down and self.is_next_pop():
+            get_running_loop().call_soon(self._finish_before_pop)
+            return False
         if reader.count > SLICE_ARGUMENTS and not reader.oversized:
             verdict = self.dispatch_long(is_last)
         elif self.state.fast_path != OFF and not reader.oversized:
@@ -459,6 +473,12 @@ cdef class RedisConnection(Dispatcher):
         reader.skips = not reader.unauthenticated
         self.slice_commands += self.pipeline.stage == EMPTY
         return True
+
+    cdef bint is_next_pop(self) except -1:
+        """Return whether the next command may pop or block."""
+        cdef bytes name = self.reader.oversized_name if self.reader.oversized else self.reader.argument(0)
+        cdef Command command = find_command(name, len(name))
+        return command is not None and (command.traits & (POPS | RUNS_SCRIPT) or command.timeout_at)
 
     cdef Verdict dispatch_long(self, bint is_last) except *:
         """Collect a slice of a long command's arguments. Dispatch it once they are complete."""
@@ -603,7 +623,11 @@ cdef class RedisConnection(Dispatcher):
         self.flush()
 
     cdef bint is_gone(self) except -1:
-        return self.eof or self.transport is None or self.phase == CLOSING and self.transport.is_closing()
+        return self.eof or self.transport is None or self.phase == CLOSING and self.is_shut()
+
+    cdef bint is_shut(self) except -1:
+        """Return whether the open transport takes no further replies."""
+        return self.transport.is_closing() or self.deliveries is not None and self.deliveries.is_lingering
 
     cdef int flush(self) except -1:
         """Send the buffered replies, then dispatch the commands that waited for them."""
@@ -617,10 +641,19 @@ cdef class RedisConnection(Dispatcher):
         return 0
 
     cdef int send(self) except -1:
-        if self.phase == CLOSING and self.transport is not None and self.transport.is_closing():
+        if self.phase == CLOSING and self.transport is not None and self.is_shut():
             self.out.clear()        # a reply before these may be missing
         self.activity.output_bytes += self.out.length
-        return BaseConnection.send(self)
+        BaseConnection.send(self)
+        if self.deliveries is not None and self.deliveries.written < self.deliveries.count:
+            self.check_written()
+        return 0
+
+    cdef int check_written(self) except -1:
+        """Note if the kernel has accepted all replies. A closing transport may have dropped some."""
+        if self.transport is not None and not self.transport.is_closing() and not self.unread_bytes():
+            self.deliveries.note_written()
+        return 0
 
     cdef int send_and_maybe_close(self) except -1:
         """Send the buffered replies, and close if no more will follow."""
@@ -670,10 +703,37 @@ cdef class RedisConnection(Dispatcher):
             self.resume()
         else:
             self.end_request()
+            is_unknown = data.startswith(b"-UNCERTAIN ")
             data = self.without_resend(b"" if last else data)
             self.reply_to_exec(self.owner_withheld, data)
             self.owner_withheld = 0
+            if self.owner_ticket:
+                self.follow_owner_pop(is_unknown)
         self.flush()
+
+    cdef int follow_owner_pop(self, bint is_unknown) except -1:
+        ticket, self.owner_ticket = self.owner_ticket, 0
+        if is_unknown:
+            self.owner.pops.cancel(ticket)
+        else:
+            self.follow_pop(ticket)
+        return 0
+
+    def poll_pops(self, uint32_t max_stalled_polls):
+        """Advance the time of the kept pops by `pop_tickets.POLL_S`. Return whether any are left.
+
+        Abort the connection if the client's machine has vanished. TCP sends no keepalive while it retransmits.
+        """
+        cdef Deliveries deliveries = self.deliveries
+        if self.transport is not None and not self.transport.is_closing():
+            self.check_written()
+            deliveries.poll(self.fd)
+            if 0 < max_stalled_polls <= deliveries.stalled_polls:
+                self.abort()
+            elif deliveries.is_lingering and not deliveries.must_linger(self.fd, self.output_timeout_s):
+                self.transport.close()
+        deliveries.is_polled = deliveries.count > 0
+        return deliveries.is_polled
 
     @property
     def next_command(self):
@@ -701,6 +761,23 @@ cdef class RedisConnection(Dispatcher):
         if self.transport is not None:
             self.out.put(<const uint8_t*><char*>message, len(message))
             self.send()
+
+    @property
+    def has_kept_pops(self):
+        """Whether the client has just popped, or may be doing so."""
+        return self.keeps_pops and self.deliveries is not None and (self.deliveries.count > 0 or not self.is_idle())
+
+    def stop_popping(self):
+        """Cancel a blocked command, and finish at the next one that may pop or block."""
+        self.is_winding_down = True
+        self.stop_waiting()
+
+    def _finish_before_pop(self):
+        """A single pop gets no error, on which many workers would exit. They reconnect if the connection closes."""
+        if self.phase == SERVING and self.is_idle() and not self.burst.is_pipelined and not self.queue.is_open:
+            self.close()
+        else:
+            self.finish()
 
     def finish(self, bytes rejection=None):
         """Stop dispatching commands, and close once all that have started have their replies.
@@ -768,7 +845,12 @@ cdef class RedisConnection(Dispatcher):
         self.move(CLOSING)
         if self.transport is not None:
             self.send()
-        if self.transport is not None and not self.transport.is_closing():
+        if self.transport is None or self.is_shut():
+            return
+        if self.direct and self.deliveries is not None and self.deliveries.must_linger(self.fd, self.output_timeout_s):
+            self.deliveries.is_lingering = True     # `poll_pops` closes the transport
+            self.transport.write_eof()
+        else:
             self.transport.close()
 
     def abort(self):

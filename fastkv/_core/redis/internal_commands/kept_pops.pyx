@@ -1,4 +1,6 @@
-"""Returns popped elements that have not reached their client, and can keep a copy until they have (docs/adr/0067).
+"""Undoes a pop that has no copy, and keeps the copies of list pops as protocol version 11 does: one record for each.
+
+`leader/pop_copies.pyx` keeps the copies of later versions. RECOVER also serves the records that release 0.6 has left.
 
 Nodes send these internal commands (`node/redis/pop_recovery.py`). They are not in the command table, so no client can.
 
@@ -14,15 +16,15 @@ the command that undoes the pop, the key, and the other arguments in reverse. An
 """
 
 cimport cython
-from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint8_t
 
 from fastkv._core.codes cimport KeyType, Status
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, POPS_ELEMENTS, POPS_LEFT, POPS_MEMBERS, POPS_RIGHT
+from fastkv._core.redis.helpers.reply_strings cimport read_strings
 from fastkv._core.redis.slices cimport borrow
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.workspace cimport Pages, Value
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.shards.slots cimport Slots, UNCHECKED
 
@@ -100,13 +102,13 @@ cdef class KeptPops:
         if c.blocked is not None:
             c.blocked = c.blocked[:3] + (arguments,)
             return True
-        record = undo_record(c.db, pop, (<const char*>c.reply.data)[start:c.reply.length], MAX_ELEMENTS + 1)
+        record = undo_record(c.db, pop, (<const char*>c.reply.data)[start:c.reply.length], c.workspace)
         if not record:
             return True
         popped = record[3:]
         if len(popped) > MAX_ELEMENTS or sum(map(len, popped)) > c.value_limit_bytes and len(popped) > 1:
             raise Abort(
-                b"ERR with server.redis_pop_recovery, a command can pop at most %d elements and %d bytes; "
+                b"ERR a command can pop at most %d elements and %d bytes until all nodes of the cluster are upgraded; "
                 b"use a lower count" % (MAX_ELEMENTS, c.value_limit_bytes))
         self.store(c, arguments[1], key, encode_list(record))
         return True
@@ -144,15 +146,15 @@ cdef bint run(Context c, list arguments) except -1:
     return c.run(command, Arguments(arguments))
 
 
-def undo_record(uint8_t db, list pop not None, bytes reply not None, Py_ssize_t limit=PY_SSIZE_T_MAX):
+def undo_record(uint8_t db, list pop not None, bytes reply not None, Pages pages=None):
     """Return the fields of the record that undoes a successful command; none if it has popped nothing.
 
-    The record may be incomplete once it has `limit` elements.
+    `pages` counts the work.
     """
     cdef bytes name = pop[0]
     cdef Command command = find_command(name, len(name))
     cdef int sides = command.traits & POPS_ELEMENTS
-    cdef list popped = strings_of(reply, limit) if sides or command.traits & POPS_MEMBERS else []
+    cdef list popped = read_strings(pages or Pages(), borrow(reply)) if sides or command.traits & POPS_MEMBERS else []
     if not popped:
         return []
     if command.keys == ONE_KEY:     # only the others reply with their key
@@ -162,22 +164,6 @@ def undo_record(uint8_t db, list pop not None, bytes reply not None, Py_ssize_t 
     if sides == POPS_ELEMENTS:
         sides = POPS_LEFT if pop[command.keys.at + 1 + int(pop[command.keys.at])].lower() == b"left" else POPS_RIGHT
     return [bytes([db]), b"lpush" if sides == POPS_LEFT else b"rpush", *popped]
-
-
-cdef list strings_of(bytes resp, Py_ssize_t limit):
-    """Return the bulk strings and doubles of nested arrays. Stop once they exceed a limit."""
-    cdef list found = []
-    cdef Py_ssize_t at = 0, end, nbytes
-    while at < len(resp) and len(found) <= limit:
-        end = resp.index(b"\r\n", at)
-        nbytes = int(resp[at + 1:end]) if resp.startswith(b"$", at) else -1
-        if resp.startswith(b",", at):
-            found.append(resp[at + 1:end])
-        at = end + 2
-        if nbytes >= 0:
-            found.append(resp[at:at + nbytes])
-            at += nbytes + 2
-    return found
 
 
 cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record, bint was_kept=True) except -1:

@@ -108,6 +108,7 @@ cdef class Executor:
         self.overlay = Overlay(engine.workspace, engine.limiter)
         self.field_expiry = FieldExpiry(engine.context, self.collector)
         self.workspace.ready, self.workspace.awaited = [], {}
+        engine.copies.reset()
 
     @property
     def blocked_count(self):
@@ -211,6 +212,7 @@ cdef class Executor:
         table.blocking = blocking and not self.may_restart
         try:
             self.fill_entry()
+            self.engine.copies.finish_entry()
             return self.take_entry()
         finally:
             table.blocking = blocking
@@ -223,6 +225,7 @@ cdef class Executor:
         self.unindex_ended()
         try:
             try:
+                self.engine.copies.follow_deletions()
                 if not is_behind:   # otherwise the writers wait for the garbage collector
                     self.serve_woken()
                 while self.queue and not is_behind and not self.is_full():
@@ -230,6 +233,8 @@ cdef class Executor:
                     self.advance(job)
                     if job.finished or job.keys is not None:
                         self.queued_bytes -= len((<Job>self.queue.popleft()).data)
+                    if self.engine.copies.deleted:
+                        self.engine.copies.follow_deletions()
                     self.serve_woken()
                 self.evictor.evict(ENTRY_WORK, self.slice_bytes // 2)
             finally:
@@ -278,7 +283,7 @@ cdef class Executor:
             or self.workspace.table.pauses != self.pauses)
 
     cdef int advance(self, Job job) except -1:
-        """Execute a job's requests until one wakes a blocked command or the entry is full, and write their outcome."""
+        """Execute a job's requests until one leaves other work or the entry is full, and write their outcome."""
         cdef WriteBuffer out = self.engine.reply
         cdef Py_ssize_t start = out.length, first = job.position.index
         cdef bint blocked = False
@@ -296,7 +301,7 @@ cdef class Executor:
                     self.unblock(job)
                 elif self.engine.has_stopped(&job.position):
                     continue        # the next leader would not know that the client has stopped
-                elif self.workspace.ready or self.is_full():
+                elif self.workspace.ready or self.engine.copies.deleted or self.is_full():
                     break
         finally:
             self.running, self.workspace.table.may_restart = None, False

@@ -226,7 +226,10 @@ async def _run_in_engine(session: Session, steps: Sequence[Step], watched: Watch
     commands = [step.arguments for step in steps if step.in_engine]
     watches = await watched.take()
     request = CommandRequest(commands, session.state.db, session.state.protocol, watches, tracking=session.tracking)
-    reply = await (session.write(request) if writes else session.read(request))
+    if writes:
+        reply = await session.write(request._replace(ticket=session.connection.take_ticket(commands)))
+    else:
+        reply = await session.read(request)
     if reply.status != Status.OK:
         raise aborted(engine_error(reply))
     return decode_list(reply.payload)

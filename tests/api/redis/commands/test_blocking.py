@@ -95,8 +95,9 @@ def test_elements_for_a_disconnected_client_are_pushed_back(served, conn, pop, p
 
 
 @pytest.mark.integration
-def test_an_element_is_returned_once_although_the_return_is_repeated(serve, monkeypatch):
-    served = serve()
+@pytest.mark.parametrize("keeps_pops", [False, True])
+def test_an_element_is_returned_once_although_the_return_is_repeated(serve, monkeypatch, keeps_pops):
+    served = serve(server={"redis_pop_recovery": keeps_pops})
     conn = served.connect("RPUSH q job")
     recovery = served.node.runtime.node.pop_recovery
     answered, statuses = recovery._answered, [Status.OUTCOME_UNKNOWN]
@@ -109,7 +110,7 @@ def test_an_element_is_returned_once_although_the_return_is_repeated(serve, monk
 
 
 def test_an_element_is_returned_to_a_cluster_that_is_not_upgraded(serve):
-    served = serve(version=8)
+    served = serve(version=8, server={"redis_pop_recovery": False})
     pop_and_disconnect(served, served.connect("RPUSH q a b"), "BLPOP q 0")
     assert served.connect()("LRANGE q 0 -1") == [b"a", b"b"]
 
