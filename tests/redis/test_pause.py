@@ -6,7 +6,7 @@ from threading import Event
 import pytest
 import redis
 
-from tests.framework.cluster import Cluster, eventually
+from tests.framework.cluster import Cluster, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
@@ -45,3 +45,26 @@ def test_no_write_is_applied_between_pause_and_unpause(cluster: Cluster, nodes: 
             stop.set()
             nodes[0].client_unpause()
         assert sum(each.result() for each in counts) == total()
+
+
+def test_a_member_that_cannot_be_asked_is_named(tmp_path) -> None:
+    with running_cluster(tmp_path, 3, in_process=True, proxied=True) as cluster:
+        leader, (asked, apart) = cluster.leader(), cluster.followers()
+        admin = redis.Redis(port=asked.raft_port, socket_timeout=PATIENCE_S)
+        writer = redis.Redis(port=apart.raft_port, socket_timeout=PATIENCE_S)
+        peers = asked.runtime.service.peers
+        with admin, writer, redis.Redis(port=leader.raft_port) as observer:
+            with cluster.network.cut_off(asked, [apart]):
+                asked.until(lambda: apart.node_id not in peers.reachable)
+                with pytest.raises(redis.ResponseError, match=f"UNCERTAIN cannot reach {apart.node_id},"):
+                    admin.client_pause(10 * PATIENCE_S * 1000, all=False)
+                assert [each.info("clients")["paused_actions"] for each in (admin, observer)] == ["write"] * 2
+                assert writer.incr("count") == 1
+
+                assert observer.client_pause(10 * PATIENCE_S * 1000, all=False)
+                with pytest.raises(redis.ResponseError, match=f"UNCERTAIN cannot reach {apart.node_id},"):
+                    admin.client_unpause()
+                assert [each.info("clients")["paused_actions"] for each in (observer, writer)] == ["none", "write"]
+            asked.until(lambda: apart.node_id in peers.reachable)
+            assert admin.client_unpause()
+            assert writer.incr("count") == 2

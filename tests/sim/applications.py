@@ -197,6 +197,8 @@ class Application:
         self._finish(call, message)
 
     def _finish(self, call: Call, reply: Any) -> None:
+        if call.text.startswith("CLIENT PAUSE") and str(reply).startswith("UNCERTAIN cannot reach"):
+            reply = "OK"        # this connection's node is paused all the same
         if isinstance(reply, ReplyError) and str(reply).startswith((*NOT_DONE, "UNCERTAIN")):
             call.is_refused = str(reply).startswith(NOT_DONE)
             if call.text.startswith(("HELLO", "SELECT", "CLIENT TRACKING")) or not call.is_refused:

@@ -1,7 +1,7 @@
 """The CLIENT command.
 
 LIST, KILL, UNBLOCK, PAUSE and UNPAUSE run on this node first, which validates their arguments, and then on every
-reachable peer.
+reachable peer. PAUSE and UNPAUSE reply OK only if that is every member.
 Seeing other users' connections requires the `status` permission, and killing or unblocking them requires `members`.
 """
 
@@ -377,7 +377,7 @@ async def _unblock_local(sessions: list[Session], arguments: Sequence[bytes]) ->
 
 
 async def pause(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT PAUSE milliseconds [WRITE|ALL]: hold the commands of Redis clients on all reachable nodes."""
+    """CLIENT PAUSE milliseconds [WRITE|ALL]: hold the commands of Redis clients on all nodes."""
     mode, duration_ms = _parse_pause(arguments)
     # Older nodes would keep writing.
     await session.require_capability(lambda cluster: cluster.peer_requests, "CLIENT PAUSE")
@@ -385,8 +385,20 @@ async def pause(session: Session, arguments: Sequence[bytes]) -> Reply:
     async with session.timeout(Status.OUTCOME_UNKNOWN):
         peers = session.service.peers.ask_all(ClientCommand(b"", [b"pause", *arguments]))
         replies, _ = await asyncio.gather(peers, session.clients.pause.wait_for_writes())
-    _count_affected(replies, at_most_one=False)
+    _require_all_members(session, replies, "may still accept writes")
     return OK
+
+
+def _require_all_members(session: Session, replies: dict[str, PeerReply | None], otherwise: str) -> None:
+    """Raise CommandError unless all other members have confirmed. An unreachable one may still serve its clients."""
+    _count_affected(replies, at_most_one=False)
+    members = {each.node_id for each in session.service.status().membership.members}
+    if missing := sorted(members - {session.service.config.node_id, *replies}):
+        raise CommandError(
+            f"UNCERTAIN cannot reach {', '.join(missing)}, which {otherwise}; the other nodes have executed the "
+            "command. Repeat it when all members are reachable",
+            Status.OUTCOME_UNKNOWN.name,
+        )
 
 
 def _parse_pause(arguments: Sequence[bytes]) -> tuple[PauseMode, int]:
@@ -402,9 +414,10 @@ def _parse_pause(arguments: Sequence[bytes]) -> tuple[PauseMode, int]:
 
 
 async def unpause(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT UNPAUSE: end the pause on all reachable nodes."""
+    """CLIENT UNPAUSE: end the pause on all nodes."""
     session.clients.pause.end()
-    _count_affected(await session.service.peers.ask_all(ClientCommand(b"", [b"unpause"])), at_most_one=False)
+    replies = await session.service.peers.ask_all(ClientCommand(b"", [b"unpause"]))
+    _require_all_members(session, replies, "may still be paused")
     return OK
 
 
