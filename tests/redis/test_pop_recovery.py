@@ -14,6 +14,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restored_cluster, save
 from tests.framework.cluster import (
     Cluster,
@@ -197,3 +198,14 @@ def test_locks_and_semaphores_stay_exclusive(tmp_path: Path, monkeypatch: pytest
             with pytest.raises(semaphores.NotAvailable):
                 semaphores.Semaphore(other, count=1, blocking=False).acquire()
             assert other.llen(limiters.SyncSemaphore(connection=other, name="a", capacity=1).key) == 0
+
+
+def test_the_copies_of_protocol_11_return_after_the_upgrade(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings={"cluster": {"protocol_version": 11}}) as cluster:
+        lose_replies(cluster, cluster.followers()[0])
+        for node in cluster:
+            node.kill()
+        cluster.configure(cluster={"protocol_version": PROTOCOL_VERSION})
+        cluster.start()
+        eventually(lambda: cluster.leader().status()["protocol_version"] == PROTOCOL_VERSION)
+        assert wait_for_jobs(cluster.leader()) == JOBS

@@ -10,7 +10,7 @@ from fastkv._core.redis.connection.pop_tickets import POLL_S
 from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.internal_commands.kept_pops import undo_record
 from fastkv.config import NodeConfig
-from fastkv.node import Node
+from fastkv.node.redis.pop_recovery import PopRecovery
 
 STOPPING_FIELD = "stopping"
 """In a node's report: whether it is shutting down."""
@@ -37,8 +37,8 @@ async def finish_after_pops(connections: list[RedisConnection]) -> None:
 class PopDeliveries:
     """The connections whose replies have kept elements."""
 
-    def __init__(self, node: Node, config: NodeConfig) -> None:
-        self._node, self._recovery = node, node.pop_recovery
+    def __init__(self, recovery: PopRecovery, config: NodeConfig) -> None:
+        self._recovery = recovery
         self.issue_old_ticket = self._recovery.issue_old_ticket
         self.semaphores = config.server.redis_semaphore_keys.encode().split()
         self._max_stalled_polls = round(2 * config.server.tcp_keepalive_s / POLL_S)
@@ -77,18 +77,9 @@ class PopDeliveries:
 
         If the whole cluster stops, the next leader would otherwise deliver those elements again.
         """
-        node = self._node
-        if not node.raft.leader or not node.raft.peers:
-            return
-        last_index, recent = node.raft.log.last_index, None
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PEERS_TIMEOUT_S):
-                while node.raft.leader or recent:
-                    if node.machine.applied_index >= last_index and not node.machine.is_applying:
-                        copies, of_stopping = self._recovery.find_copies(lambda peer: STOPPING_FIELD in peer.report)
-                        recent = (copies if recent is None else recent & copies) | of_stopping
-                        if not recent:
-                            return
+                for _ in self._recovery.await_peers(lambda status: STOPPING_FIELD in status.report):
                     await asyncio.sleep(STOP_POLL_S)
 
     def _flush_soon(self) -> None:

@@ -107,7 +107,7 @@ class RedisServer:
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
         node.peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
-        self.pops, self.block = PopDeliveries(node, config), node.commands.block
+        self.pops, self.block = PopDeliveries(node.pop_recovery, config), node.commands.block
         node.commands.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""

@@ -88,11 +88,20 @@ class PopRecovery:
         self._undo_ticket += 1
         self._undone.append([kept_pops.RETURN, self._name, _encode(self._undo_ticket), encode_list(record)])
 
-    def find_copies(self, is_wanted: Callable[[PeerStatus], bool]) -> tuple[set[bytes], set[bytes]]:
-        """Return the keys of the applied copies of all running peers, and of those whose status `is_wanted`."""
-        peers = {int.from_bytes(_holder_named(name), "little"): status for name, status in self._running_peers()}
-        found = {key for key in self._copies.find_applied() if holder_of(key) in peers}
-        return found, {key for key in found if is_wanted(peers[holder_of(key)])}
+    def await_peers(self, is_stopping: Callable[[PeerStatus], bool]) -> Iterator[None]:
+        """Yield while running peers have copies that are in the log now, or stopping peers have any."""
+        raft, machine, last_index = self._raft, self._machine, self._raft.log.last_index
+        awaited: set[bytes] | None = None
+        while raft.peers and (raft.leader or awaited):
+            if machine.applied_index >= last_index and not machine.is_applying:
+                peers = {int.from_bytes(_holder_named(name), "little"): each for name, each in self._running_peers()}
+                copies = {key for key in self._copies.find_applied() if holder_of(key) in peers}
+                awaited = {
+                    key for key in copies if awaited is None or key in awaited or is_stopping(peers[holder_of(key)])
+                }
+                if not awaited:
+                    return
+            yield
 
     def tick(self, now: int) -> None:
         """Send what is due and, on the leader, look for holders that are gone."""

@@ -33,8 +33,10 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @contextmanager
-def losing_a_reply(cluster: Cluster, directory: Path, library: Library, pattern: str = VICTIM) -> Iterator[Application]:
-    """Kill the workers' node at an exchange about VICTIM. Yield once they have run later jobs on another node."""
+def losing_a_reply(
+    cluster: Cluster, directory: Path, library: Library, command: str = "", job: str = VICTIM
+) -> Iterator[Application]:
+    """Kill the workers' node as it answers a command about a job. Yield once later jobs have run on another node."""
     doomed = cluster.leader()
     survivors = [node.raft_port for node in cluster if node is not doomed]
     with (
@@ -43,11 +45,12 @@ def losing_a_reply(cluster: Cluster, directory: Path, library: Library, pattern:
     ):
         application.start_workers(forwarder.port)
         application.start_producer(survivors[0])
+        pattern = f"{command}.*{job}" if command else job
         # arq reads the job's name before it claims the job.
-        forwarder.intercept((rf"PSETEX.*in-progress:{VICTIM}" if library is ARQ else pattern).encode(), doomed.kill)
-        application.submit([VICTIM])
+        forwarder.intercept((f"PSETEX.*in-progress:{job}" if library is ARQ else pattern).encode(), doomed.kill)
+        application.submit([job])
         application.wait_until(forwarder.intercepted.is_set, lambda: "a worker to take the job")
-        if library in NEED_RESTART or pattern != VICTIM:
+        if library in NEED_RESTART or command:
             application.kill_workers()
             application.start_workers(forwarder.port)
         application.submit(LATER_JOBS)
@@ -71,8 +74,14 @@ def test_pop_recovery_returns_the_job_to_its_list(cluster: Cluster, tmp_path: Pa
 
 @pytest.mark.parametrize("command", ["HGETALL", "MULTI"])
 def test_rq_gets_a_job_again_that_it_has_read_but_not_started(cluster: Cluster, tmp_path: Path, command: str) -> None:
-    with losing_a_reply(cluster, tmp_path, RQ_SEVERAL_QUEUES, f"{command}.*{VICTIM}") as application:
+    with losing_a_reply(cluster, tmp_path, RQ_SEVERAL_QUEUES, command) as application:
         application.wait_for("ran", [VICTIM])
+
+
+@pytest.mark.parametrize("library", [SIDEKIQ, HUEY], ids=lambda library: library.name)
+def test_a_job_that_the_scheduler_has_taken_returns(cluster: Cluster, tmp_path: Path, library: Library) -> None:
+    with losing_a_reply(cluster, tmp_path, library, "(?i:evalsha)", "scheduled-victim") as application:
+        application.wait_for("ran", ["scheduled-victim"])
 
 
 def test_rq_keeps_the_job_of_a_single_queue(cluster: Cluster, tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ Redis.silence_deprecations = true     # of calls in Sidekiq 6.4
 Redis.sadd_returns_boolean = true
 Sidekiq.logger.level = Logger::WARN
 Sidekiq.redis = {network_timeout: 60}
+Sidekiq.options[:poll_interval_average] = 1
 
 def record(journal, job)
   File.write(File.join(ENV.fetch("JOURNALS"), journal), "#{job}\n", mode: "a")
@@ -28,7 +29,7 @@ end
 def produce
   $stdin.each_line do |line|
     line.split.each do |name|
-      Job.perform_async(name)
+      name.start_with?("scheduled-") ? Job.perform_in(1, name) : Job.perform_async(name)
       record("acknowledged", name)
     end
     next unless ENV.key?("CHECK_RESULTS")
