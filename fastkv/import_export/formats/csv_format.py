@@ -141,7 +141,8 @@ def _entry(line: int, cells: list[str], layout: _Layout) -> Entry | Refused:
         if width == 2:
             return entry
         named = enumerate(zip(layout.names, cells, strict=False))
-        return expiry.apply(entry, {name: cell for at, (name, cell) in named if at not in (layout.key, layout.value)})
+        others = {name: cell for at, (name, cell) in named if at not in (layout.key, layout.value)}
+        return expiry.apply(entry, others, may_group=layout.delimiter != ",")
     except UnreadableError as error:
         return Refused(line, str(error))
 
@@ -222,7 +223,7 @@ def _header(rows: list[tuple[int, list[str]]], delimiter: str) -> _Layout | None
         names = tuple(expiry.field_name(unescape(cell).lstrip("#")) for cell in cells)
         key, value = (next((name for name in known if name in names), None) for known in (KEY_NAMES, VALUE_NAMES))
         if key and value:
-            for name in (key, value):
+            for name in (key, value, *expiry.EXPORT_FIELDS, *expiry.TTL_UNITS):
                 if names.count(name) > 1:
                     raise BadImportError(f"line {line}: the header has more than one column named {name!r}")
             spaced = any(cell.startswith(" ") for cell in cells[1:])

@@ -17,6 +17,12 @@ METADATA = frozenset({"revision", "version", "create_revision", "applied_index",
 """Fields of `fastkv scan --json` that describe the source cluster, so that ignoring them needs no warning."""
 NO_TTL = "-1"
 """What Redis reports for a permanent key."""
+EXPIRY_NAME = re.compile(r"(p?ttl|expir[a-z]*|time_to_live)(_|$)")
+"""Ignoring such a field would make its key permanent."""
+GROUPED = re.compile(r"\+?[1-9]\d{0,2}\.\d{3}(?![\d.])")
+"""The start of a number whose point may separate thousands."""
+NEAR_NOW_S = 10 * 365 * 86_400
+"""A TTL this close to the Unix time may be a deadline, as in DynamoDB."""
 LATEST_S = 253_402_300_799.0
 """The end of the year 9999, the last that `datetime` can represent."""
 
@@ -33,19 +39,27 @@ def fields(deadline_s: float) -> dict[str, object]:
     return {"ttl": max(0.0, round(deadline_s - time.time(), 3)), "expires_at": moment.replace("+00:00", "Z")}
 
 
-def apply(entry: Entry, others: Mapping[str, object]) -> Entry:
+def apply(entry: Entry, others: Mapping[str, object], *, may_group: bool = False) -> Entry:
     """Return the entry with the expiry and database in its other fields, and a warning for each ignored field.
 
-    Raises UnreadableError for an invalid expiry or database.
+    `may_group` means that the file may follow a convention in which a point separates thousands. Raises UnreadableError
+    for an invalid or ambiguous expiry or database.
     """
     given = {name: text for name, value in others.items() if value is not None and (text := str(value).strip())}
-    ttls = [_seconds(name, given[name]) for name in TTL_UNITS if given.get(name, NO_TTL) != NO_TTL]
-    ttl_s = min(ttls, default=None)
+    ttls = {name: given[name] for name in TTL_UNITS if given.get(name, NO_TTL) != NO_TTL}
+    ttl_s = min((_seconds(*each) for each in ttls.items()), default=None)
     expires_at = _parse_timestamp(given["expires_at"]) if "expires_at" in given else None
+    for name, text in ttls.items():
+        if isinstance(others[name], str):       # JSON defines what its numbers mean
+            _require_ungrouped(name, text, may_group=may_group)
+        if expires_at is None and text.isdigit() and abs(_seconds(name, text) - time.time()) < NEAR_NOW_S:
+            raise UnreadableError(f"{name} {text!r} looks like a Unix time: use expires_at, or add a unit")
     leased = given.get("lease", "0") != "0"
     if ttl_s == 0 and expires_at is None and not leased:
         raise UnreadableError("a ttl of 0 can mean expired or permanent: remove the entry, or leave its ttl empty")
     ignored = [name for name in given if name not in TTL_UNITS and name not in EXPORT_FIELDS and name not in METADATA]
+    if ttl_s is None and expires_at is None and (unknown := next(filter(EXPIRY_NAME.match, ignored), None)):
+        raise UnreadableError(f"the field {unknown[:40]!r} is unknown: name it ttl, ttl_ms or expires_at, or remove it")
     db = given.get("db", "0")
     if not re.fullmatch(r"[-+]?[\d.]+", db):        # another program's field, such as the name of an SQL database
         db, ignored = "0", [*ignored, "db"]
@@ -59,8 +73,15 @@ def _seconds(name: str, text: str) -> float:
     unit = TTL_UNITS[name]
     number = parse_quantity(text, unit)
     if number is None:
-        raise UnreadableError(f"invalid {name} {text[:40]!r}: expected a number or a time such as 30s or 5min")
+        raise UnreadableError(f"invalid {name} {text[:40]!r}: expected a number such as 86400, or a time such as 5min")
     return float(number) / (1000 if unit == "ms" else 1)
+
+
+def _require_ungrouped(name: str, text: str, *, may_group: bool) -> None:
+    """Raise UnreadableError if a point may separate thousands. An export has seconds, without a trailing zero."""
+    if (match := GROUPED.match(text)) and (may_group or match[0].endswith("0") or TTL_UNITS[name] == "ms"):
+        whole, fraction = text.replace(".", "", 1), f"{match[0]}0{text[match.end() :]}"
+        raise UnreadableError(f"ambiguous {name} {text!r}: write {whole}, or {fraction} if it has a fraction")
 
 
 def _parse_timestamp(text: str) -> float:

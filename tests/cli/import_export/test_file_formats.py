@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+import time
 from pathlib import Path
 from typing import Any
 
@@ -117,6 +118,15 @@ def test_csv_round_trips_every_byte(stored: dict[bytes, bytes], escaped: bool) -
         ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":true}', 2, "invalid ttl"),
         ("key,value,ttl\na,1\nb,2,0\n", 3, "a ttl of 0 can mean expired or permanent"),
         ("key,value,ttl\na,1\nb,2,-5\n", 3, "invalid ttl '-5'"),
+        ("key;value;ttl\na;1\nb;2;86.400\n", 3, "ambiguous ttl '86.400': write 86400, or 86.4000"),
+        ("key;value;ttl\na;1\nb;2;86,400\n", 3, "invalid ttl '86,400'"),
+        ("key\tvalue\tttl\na\t1\nb\t2\t1.234 min\n", 3, "write 1234 min, or 1.2340 min"),
+        ("key,value,ttl\na,1\nb,2,3.600\n", 3, "ambiguous ttl '3.600'"),
+        ("key,value,ttl_ms\na,1\nb,2,1.234\n", 3, "ambiguous ttl_ms '1.234'"),
+        ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":"86.400"}', 2, "ambiguous ttl '86.400'"),
+        pytest.param(f"key,value,ttl\na,1\nb,2,{time.time():.0f}\n", 3, "looks like a Unix time", id="deadline"),
+        ("key,value,TTL (days)\na,1\nb,2,30\n", 3, "the field 'ttl_days' is unknown"),
+        ('{"key":"a","value":"1"}\n{"key":"b","value":"2","expiry":60}', 2, "the field 'expiry' is unknown"),
         ("key,value,expires_at\na,1\nb,2,2031-05-06 07:00\n", 3, "expected a time with a zone"),
         ("a,1\n# saved on Monday, by Ann\n", 2, "looks like a comment"),
         ('{"a": "1", "b": 2}', 1, "'b': value is 2, which is not a string"),
@@ -193,6 +203,10 @@ def read(content: str, **options: Any) -> list[Entry]:
         ('{"key":"a","value":"1","ttlMs":1500}', 1.5),
         ('{"key":"a","value":"1","ttl":null}', None),
         ("key,value,ttl\na,1,45\n", 45),
+        ("key,value,ttl\na,1,59.998\n", 59.998),
+        ("key;value;ttl\na;1;86.4000\n", 86.4),
+        ("key;value;ttl\na;1;0.250\n", 0.25),
+        ('{"key":"a","value":"1","ttl":86.400}', 86.4),
         ("TTL (seconds);Key;Value\n45;a;1\n", 45),
         ("key,value,ttl\na,1,\n", None),
         ("key,value,pttl\na,1,-1\n", None),
