@@ -26,7 +26,7 @@ from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
-from fastkv.errors import Sharded
+from fastkv.errors import ChangeRefused, Sharded
 
 LEADER_TIMEOUT_S = 5.0
 DEFAULT_COUNT = 100_000
@@ -36,7 +36,8 @@ WORKLOADS = (
 )  # fmt: skip
 WRITES = {"put", "insert", "modify", "transact"}
 KEY_PREFIX = b"key-"
-KEY_PATTERN = re.compile(rb"key-[0-9]+")
+KEY_PATTERN = re.compile(rb"key-[0-9]{12}")
+"""The keys that the generator writes."""
 DELETE_BATCH = 1000
 CLEANUP_TIMEOUT_S = 30.0
 
@@ -58,6 +59,7 @@ CLEANUP_TIMEOUT_S = 30.0
 @click.option("--seed", type=click.IntRange(0, (1 << 64) - 1), default=1, show_default=True, help="Random seed.")
 @click.option("--fill", "fill_first", is_flag=True, help="Write every key once before the run, so that reads find it.")
 @click.option("--keep", is_flag=True, help="Keep the keys that the run creates, for use by later runs.")
+@click.option("--replace", is_flag=True, help="Overwrite stored keys that have the benchmark's names, as after --keep.")
 @click.option("--redis", is_flag=True, help="Use the Redis protocol (GET, SET, MSET). Not supported for ycsb-e.")
 @consistency_option
 @db_option()
@@ -76,6 +78,7 @@ def bench(
     seed: int,
     fill_first: bool,
     keep: bool,
+    replace: bool,
     redis: bool,
     consistency: ConsistencyName,
     endpoints: str,
@@ -83,7 +86,8 @@ def bench(
 ) -> None:
     """Measure throughput and latency.
 
-    Keys are named key-…, and those that the run creates are deleted afterwards.
+    Keys are named key- and 12 digits. Those that the run creates are deleted afterwards. A run that writes refuses to
+    start if such a key exists, unless you pass --replace.
 
     By default the load is closed-loop: each connection keeps --depth requests in flight. Use --connections 1 --depth 1
     to measure the latency of one operation, and higher values to measure throughput. With --rate the load is open-loop:
@@ -120,6 +124,8 @@ def bench(
         if db:      # the client checks that the database exists; the generator does not
             asyncio.run(_current_revision(endpoints))
         writes = fill_first or not WRITES.isdisjoint(mix)
+        if writes and not replace:
+            asyncio.run(_require_unused_keys(endpoints))
         with deleting_created_keys(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
             try:
                 if fill_first:
@@ -159,6 +165,16 @@ async def _require_all_slots(leader: str) -> None:
     async with async_client(leader, timeout=LEADER_TIMEOUT_S) as kv:
         if len((await kv.status()).get("shards", ())) > 1:
             raise Sharded(f"{leader} is one of several shards: measure them with `redis-benchmark --cluster`")
+
+
+async def _require_unused_keys(endpoints: str) -> None:
+    async with async_client(endpoints, timeout=CLEANUP_TIMEOUT_S) as kv:
+        async for item in kv.scan(KEY_PREFIX, keys_only=True):
+            if KEY_PATTERN.fullmatch(item.key):
+                raise ChangeRefused(
+                    f"the benchmark would overwrite stored keys such as {item.key.decode()!r}: choose another --db, "
+                    "or pass --replace if an earlier run has left them"
+                )
 
 
 def _exit_status(result: dict[str, Any]) -> Exit:
