@@ -128,7 +128,7 @@ def measure(way: str, source: redis.Redis, url: str, file: Path, options: argpar
         if (stored := kv.dbsize() - (way == "replica")) != options.keys:       # a follower keeps its state in a key
             raise RuntimeError(f"{way}: fastkv has {stored:,} keys instead of {options.keys:,}")
         if way == "scan":
-            found["again"] = run_import(nodes, options.keys, url, "--delete")
+            found["again"] = run_import(nodes, options.keys, url, "--replace", "--delete")
     return found
 
 

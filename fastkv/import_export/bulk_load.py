@@ -36,6 +36,8 @@ RECIPE_HOLDER = re.compile(rb"fastkv/(?:(?:lock|semaphore|election|barrier)/[^#]
 RECIPE_TTL_S = 10.0
 
 EXPIRED = "skipped: already expired"
+SUPERSEDED = "skipped: a later entry has the same key"
+EXPIRES_EARLIER = "the stored key has the same value, and less time left; --replace restarts its TTL"
 LEASE_UNKNOWN = (
     "the key has a lease whose remaining time is not in the file; "
     "pass --lease-ttl TIME, --leased skip or --leased permanent"
@@ -52,6 +54,8 @@ class Policy:
     """The options that decide what is written."""
 
     dry_run: bool = False
+    replace: bool = False
+    """Whether to overwrite what differs from the source."""
     leased: Leased = "expire"
     lease_ttl_s: float | None = None
     """The TTL of a leased key whose remaining time is unknown."""
@@ -68,6 +72,8 @@ class ImportSummary:
     """Each warning, with the number of entries that it applies to."""
     notes: list[str] = field(default_factory=list)
     """Warnings about the source or the store as a whole."""
+    conflicts: int = 0
+    """The number of entries that were refused only because the stored key differs."""
     deleted: int = 0
     extra: int = 0
     """The number of stored keys without a lease that are not in the source, and were kept."""
@@ -104,7 +110,7 @@ async def store(
     If the cluster refuses one entry, such as a value that is too large, it is counted and the import continues. Any
     other error is raised; earlier batches are then stored, and the last two may be partly stored.
     """
-    collections = CollectionWriter(resp)
+    collections = CollectionWriter(resp, replace=policy.replace)
     writer_of = cache(lambda db: _Writer(client_of(db), collections, policy, outcome))
 
     async def store_each(batch: Iterable[Entry]) -> None:
@@ -182,6 +188,10 @@ def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iter
         if isinstance(entry, Refused):
             outcome.refuse(entry)
             continue
+        if entry.is_superseded:
+            outcome.counts["skipped"] += 1
+            outcome.warn(SUPERSEDED)
+            continue
         if entry.db >= PRIVATE_DB:
             outcome.refuse(refused_key(entry.line, entry.key, DB_TOO_HIGH, entry.db))
             continue
@@ -196,7 +206,7 @@ def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iter
 
 
 class _Writer:
-    """Compares entries with the store, and writes those that differ in value or expiry."""
+    """Compares entries with the store, and writes those that are missing or may be replaced."""
 
     def __init__(self, kv: AsyncClient, collections: CollectionWriter, policy: Policy, outcome: ImportSummary) -> None:
         self._kv = kv
@@ -245,13 +255,22 @@ class _Writer:
         if left_s is not None and left_s <= 0:
             self._outcome.warn(EXPIRED)
             return "skipped"
+        is_same_value = await self._same_value(entry, current)
         if current.lease:     # a put would detach the key from its lease, and take a lock from its holder
-            if not await self._same_value(entry, current):
+            if not is_same_value:
                 return refused_key(entry.line, entry.key, LEASE_IN_STORE, entry.db)
             self._outcome.warn("the stored key has the same value, and stays attached to its lease")
             return "unchanged"
-        if await self._same_value(entry, current) and await self._same_expiry(left_s, current):
+        if is_same_value and await self._same_expiry(left_s, current):
             return "unchanged"
+        if current.exists and not self._policy.replace:
+            if is_same_value and await self._has_counted_down(entry, current):
+                self._outcome.warn(EXPIRES_EARLIER)
+                return "unchanged"
+            self._outcome.conflicts += 1
+            what = "expiry" if is_same_value else "value" if current.type == entry.type else "type"
+            why = f"the stored {current.type} has another {what}; pass --replace to overwrite it"
+            return refused_key(entry.line, entry.key, why, entry.db)
         if self._policy.dry_run:
             pass
         elif entry.elements is None:
@@ -266,14 +285,23 @@ class _Writer:
 
     async def _same_value(self, entry: Entry, current: Item) -> bool:
         if entry.elements is None:
-            return current.value == entry.value
+            return (current.type, current.value) == (entry.type, entry.value)
         return current.type == entry.type and await self._collections.is_stored(entry)
 
     async def _same_expiry(self, left_s: float | None, current: Item) -> bool:
         if left_s is None or not current.deadline_ms:
             return left_s is None and not current.deadline_ms
-        now_s = time.time()
-        return _is_close(current.deadline_ms / 1000 - await self._cluster_offset_s() - now_s, left_s)
+        return _is_close(await self._stored_left_s(current), left_s)
+
+    async def _has_counted_down(self, entry: Entry, current: Item) -> bool:
+        """Return whether an earlier run may have started the entry's TTL, which counts from the time of the import."""
+        if entry.ttl_s is None or not current.deadline_ms:
+            return False
+        is_relative = entry.expires_at is None or entry.expires_at - time.time() > entry.ttl_s
+        return is_relative and await self._stored_left_s(current) < entry.ttl_s
+
+    async def _stored_left_s(self, current: Item) -> float:
+        return current.deadline_ms / 1000 - await self._cluster_offset_s() - time.time()
 
     async def _cluster_offset_s(self) -> float:
         """Return how far cluster time is ahead of this machine's clock; 0 if the user may not read it."""

@@ -22,8 +22,9 @@ class DatabaseScan:
         self._kv = kv
         self._scan = partial(kv.scan, prefix=prefix, consistency=consistency, limit=limit)
         self._db = db
+        self.omissions: list[str] = []
+        """The databases that cannot be read. Like `warnings`, it is complete once the iteration has begun."""
         self.warnings: list[str] = []
-        """What the items may lack. Complete once the iteration has begun."""
 
     def __iter__(self) -> Iterator[tuple[int, Item]]:
         first = self._scan()
@@ -48,7 +49,7 @@ class DatabaseScan:
             except Unsupported:         # the cluster's protocol version has no databases
                 break
             except InvalidDatabase:
-                self._warn(self._nonempty_from(db), "not exported, because limits.databases is too low")
+                self.omissions += _about(self._nonempty_from(db), "not exported, because limits.databases is too low")
                 break
             except PermissionDenied:
                 denied.append(db)
@@ -57,8 +58,8 @@ class DatabaseScan:
                     cause = f"cannot read database {db} at the same revision as database 0: {error}"
                     raise Compacted(f"{cause}; export each database with --db", revision=error.revision) from None
                 unverified.append(db)
-        self._warn(denied, "not exported, because this user may not read the keys there; select a database with --db")
-        self._warn(unverified, "no keys found, but at a later revision than database 0, because the history is short")
+        self.omissions += _about(denied, "not exported, because permission is denied; select a database with --db")
+        self.warnings += _about(unverified, "no keys found, but at a later revision, because the history is short")
         return scans
 
     def _nonempty_from(self, first: int) -> list[int]:
@@ -68,6 +69,6 @@ class DatabaseScan:
             return []
         return [db for db in map(int, counts) if db >= first]
 
-    def _warn(self, databases: list[int], text: str) -> None:
-        if databases:
-            self.warnings.append(f"database{'s' * (len(databases) > 1)} {', '.join(map(str, databases))}: {text}")
+
+def _about(databases: list[int], text: str) -> list[str]:
+    return [f"database{'s' * (len(databases) > 1)} {', '.join(map(str, databases))}: {text}"] if databases else []

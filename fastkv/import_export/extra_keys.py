@@ -88,6 +88,9 @@ class ExtraKeys:
         if not self.source.complete:
             self.outcome.notes.append("no key was deleted, because the keys of some refused entries are unknown")
             return
+        if self.outcome.conflicts:      # the cluster may be in use, and newer than the source
+            self.outcome.notes.append("no key was deleted, because some stored keys differ and --replace is missing")
+            return
         found, leased = _Sample(), _Sample()
         denied: list[int] = []
         async for db, items in self._pages(databases, prefix, denied):

@@ -8,6 +8,9 @@ from fastkv.codec import escape_bytes
 from fastkv.errors import FastKVError
 from fastkv.import_export.collections.elements import Elements
 
+LIBRARY_TYPE = "library"
+"""The type of an entry whose value is the source of a function library. It has no key."""
+
 
 class BadImportError(FastKVError):
     """The file cannot be read as keys and values."""
@@ -40,6 +43,8 @@ class Entry:
     type: str = "string"
     elements: Elements | None = None
     """The contents of a collection, whose `value` is empty."""
+    is_superseded: bool = False
+    """Whether a later entry of the file has the same key."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -230,7 +230,7 @@ class Operator:
         origin, cluster = self.random.sample([self.shards[0], self.ordinary], 2)
         source, targets = self.export(origin), self.group_of(cluster)
         deletes = self.random.random() < 0.4
-        command = ("import", source.argument, *["--delete"] * deletes)
+        command = ("import", source.argument, "--replace", *["--delete"] * deletes)
         if self.random.random() < 0.25:
             revision = home(cluster).health()["revision"]
             endpoint = home(cluster).endpoint

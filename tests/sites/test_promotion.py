@@ -71,7 +71,7 @@ def test_a_site_that_is_cut_off_is_superseded_and_its_writes_are_saved(tmp_path)
             "missing": [],
         }  # fmt: skip
         assert keys(sites.a[0]) == {"kept", "deleted", "new"}
-        sites.run(sites.b, "import", tmp_path / "lost.rdb")
+        sites.run(sites.b, "import", tmp_path / "lost.rdb", "--replace")
         sites.switch("a")
         with redis_client(sites.a[0]) as client:
             assert (client.get("kept"), client.lrange("list", 0, -1)) == (b"2", [b"x", b"y"])

@@ -10,6 +10,7 @@
 * `rdb_download`: receives the RDB file that a node writes
 * `append_only`: recognizes Redis' append-only files
 * `bulk_load`: writes the entries that differ from the store; `extra_keys`: handles the keys that only the store has
+* `repeated_keys`: finds the last entry of each key; `libraries`: function libraries
 * `conditional_puts`: groups those writes into transactions
 * `elements`: the contents of a collection; `collection_json`: its lines in an export
 * `collection_reader`, `collection_export`, `collection_writer`: read and write collections through `resp_client`

@@ -14,6 +14,7 @@ import click
 
 from fastkv.cli.client_factory import selected_db
 from fastkv.cli.import_export.connections import resp_client
+from fastkv.cli.import_export.libraries import read_libraries
 from fastkv.cli.import_export.shard_sources import each_shard, find_shards
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
@@ -25,11 +26,12 @@ from fastkv.import_export.collections.collection_export import CollectionExport,
 from fastkv.import_export.database_scan import DatabaseScan
 from fastkv.import_export.formats import collection_json, csv_format, expiry
 from fastkv.import_export.formats.detect_format import UNSUPPORTED_SUFFIXES
-from fastkv.import_export.records import from_base64
+from fastkv.import_export.records import LIBRARY_TYPE, from_base64
 from fastkv.import_export.redis.rdb_download import download_rdb
 from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.rdb.target import VALKEY, normalize_target
 from fastkv.support.json_codec import dumps, loads
+from fastkv.wire.resp import ReplyError
 
 REPORT_EVERY = 1000
 MAX_REPORTED_KEYS = 10
@@ -62,6 +64,8 @@ def _parse_target(context: click.Context, parameter: click.Parameter, text: str 
               help="With --format rdb: the server that will load the file, such as redis-7.2 or valkey:9.1.0. "
                    "Default: the node's server.redis_rdb_target.")  # fmt: skip
 @click.option("--valkey", "for_valkey", is_flag=True, help=f"The same as --target {VALKEY}.")
+@click.option("--allow-partial", "allows_partial", is_flag=True,
+              help="Exit with status 0 even if something is left out, or changes during the export.")  # fmt: skip
 @consistency_option
 @db_option("Export only this database. [default: all]")
 @cluster_options
@@ -73,6 +77,7 @@ def export(
     raw: bool,
     target: str | None,
     for_valkey: bool,
+    allows_partial: bool,
     consistency: ConsistencyName,
     endpoints: str,
     timeout_s: float,
@@ -82,12 +87,13 @@ def export(
 
     A PREFIX of "" selects all keys. All keys are read from one consistent view. Keys and values that are not UTF-8 are
     written as base64, so that `fastkv import` restores the same bytes. FILE is created or replaced only when the export
-    is complete. An export has no revisions, so it is not a cluster backup; use `fastkv snapshot save` for that.
+    has ended. An export has no revisions, so it is not a cluster backup; use `fastkv snapshot save` for that.
 
-    Without --db, all databases are exported at one revision. A key outside database 0 has the field `db`.
+    Without --db, all databases are exported at one revision. A key outside database 0 has the field `db`. Without
+    both --db and PREFIX, the function libraries are exported too.
 
-    Redis collections are read after the other keys. One that has changed by then is exported in a later state, with a
-    warning. CSV cannot hold collections: they are reported, the other keys are written, and the exit status is 1.
+    Redis collections are read after the other keys. One that has changed by then is exported in a later state. CSV
+    cannot hold collections or libraries.
 
     An RDB file has all keys of all databases at one revision, including the collections. It requires the `backup`
     permission. With --format rdb, a single argument is FILE.
@@ -100,6 +106,8 @@ def export(
     An expiring key has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
     would evaluate or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
 
+    Exit status: 0 the export is complete, 1 something was left out or a collection changed. The rest is still written.
+
     \b
     Example:
       fastkv export > all.jsonl
@@ -109,13 +117,12 @@ def export(
     """
     if file is None and prefix and kind == "rdb":       # this format has no PREFIX
         prefix, file = "", Path(prefix)
+    may_be_file = file is None and prefix[-1:].isalnum()
     if file is None:
         with exit_on_error(as_json=as_json):
             prefix, file = _resolve_single_argument(prefix, consistency, endpoints, timeout_s)
     is_partial = bool(prefix) or selected_db() is not None or consistency == "stale"
-    if kind is None and (kind := _format_for(file)) == "rdb" and is_partial:
-        kind = "json"       # as release 0.3 did
-        click.echo(f"warning: an RDB file has all keys and is never stale; {file} gets JSON Lines", err=True)
+    kind = kind or _format_for(file)
     if as_json and str(file) == "-":
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
@@ -131,6 +138,8 @@ def export(
         return
     count = left_out = changed = 0
     warnings: list[str] = []
+    omissions: list[str] = []
+    libraries: dict[str, bytes] = {}
     with (
         exit_on_error(as_json=as_json),
         contextlib.closing(each_shard(endpoints, timeout_s, argument_bytes(prefix))) as sources,
@@ -141,7 +150,7 @@ def export(
         def records_of(kv: Client, resp: RespClient) -> Iterator[dict[str, Any]]:
             nonlocal count, left_out, changed
             scan = DatabaseScan(kv, argument_bytes(prefix), consistency, selected_db())
-            scan.warnings, expiries = warnings, _Expiries(kv)
+            scan.warnings, scan.omissions, expiries = warnings, omissions, _Expiries(kv)
             keys = CollectionExport(resp, stale=consistency == "stale").complete(scan)
             if kind == "csv":
                 keys = (Found(db, item, failure=NOT_IN_CSV if item.type != "string" else "") for db, item in scan)
@@ -166,14 +175,25 @@ def export(
                 count += 1
                 if count % REPORT_EVERY == 0:
                     report(count, None)
+            if not prefix and selected_db() is None:
+                try:
+                    libraries.update(read_libraries(resp))
+                except (ReplyError, NotDone) as error:
+                    omissions.append(f"the function libraries are not exported ({error}); --db selects only keys")
 
         records = (record for kv, resp in sources for record in records_of(kv, resp))
         if kind == "csv":
             _write_table(_by_database(records), out, escaped=not raw)
+            omissions += [f"CSV cannot hold the function library {name!r}; use --format json" for name in libraries]
         else:
             out.writelines(dumps(record) + b"\n" for record in _by_database(records))
+            for source in libraries.values():
+                out.write(dumps({"type": LIBRARY_TYPE, **as_fields("value", source)}) + b"\n")
     if changed > MAX_REPORTED_KEYS:
         warnings.append(f"{changed - MAX_REPORTED_KEYS:,} more collections changed during the export")
+    if changed:
+        omissions.append("an element that moved between collections may be missing; --format rdb has one revision")
+    warnings += omissions
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
     if as_json:
@@ -182,11 +202,17 @@ def export(
     elif left_out:
         click.echo(f"{count:,} keys exported; {left_out:,} left out", err=True)
     elif count == 0:
-        hint = '; FILE comes after PREFIX, and the prefix "" selects all keys' if prefix and str(file) == "-" else ""
-        click.echo(f"no keys found with prefix {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
+        nothing = f"no keys found with prefix {escape_bytes(argument_bytes(prefix))!r}"
+        if may_be_file and str(file) == "-":
+            raise click.UsageError(
+                f'{nothing}, and no file was written. FILE comes after PREFIX: `fastkv export "" FILE` exports all '
+                "keys, and `fastkv export PREFIX -` accepts a prefix without keys"
+            )
+        click.echo(nothing, err=True)
     elif str(file) != "-":
         click.echo(f"{count:,} keys")
-    if left_out:
+    if (left_out or omissions) and not allows_partial:
+        click.echo("error: the export is incomplete; to accept that, pass --allow-partial", err=True)
         sys.exit(Exit.FAILED)
 
 
@@ -256,10 +282,10 @@ def _resolve_single_argument(
 
 
 def _format_for(file: Path) -> str:
-    """Return the format for a file name, and warn if the name suggests one that export does not write."""
+    """Return the format for a file name. Raises UsageError if the name suggests one that export does not write."""
     suffix = file.suffix.lower()
     if suffix in UNSUPPORTED_SUFFIXES:
-        click.echo(f"warning: export does not write {UNSUPPORTED_SUFFIXES[suffix]}; {file} gets JSON Lines", err=True)
+        raise click.UsageError(f"export does not write {UNSUPPORTED_SUFFIXES[suffix]}: rename {file}, or pass --format")
     return suffix[1:] if suffix in (".csv", ".rdb") else "json"
 
 

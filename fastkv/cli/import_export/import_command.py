@@ -9,8 +9,8 @@ import gc
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AsyncExitStack, contextmanager
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -37,9 +37,10 @@ from fastkv.import_export.formats import append_only
 from fastkv.import_export.formats.charset import open_text
 from fastkv.import_export.formats.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.import_export.formats.rdb import is_rdb, read_rdb
-from fastkv.import_export.records import BadImportError, Entry, Refused
+from fastkv.import_export.records import LIBRARY_TYPE, BadImportError, Entry, Refused, incomplete
 from fastkv.import_export.redis.redis_source import RedisSource
 from fastkv.import_export.redis.redis_url import names_server
+from fastkv.import_export.repeated_keys import RepeatedKeys
 
 GARBAGE_THRESHOLD = 100_000
 COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "delete", "delete_prefix", "dry_run"}
@@ -84,6 +85,9 @@ class _Selection(NamedTuple):
               help="The TTL of leased keys whose remaining time is not in FILE, as in etcd's output.")  # fmt: skip
 @click.option("--allow-partial", "partial", is_flag=True,
               help="Accept an incomplete source: one shard of a Redis Cluster, or one page from etcd.")  # fmt: skip
+@click.option("--replace", "may_replace", is_flag=True,
+              help="Overwrite the stored keys and libraries that differ from the source. With --follow or --cutover, "
+                   "discard a copy that this Redis' history does not contain.")  # fmt: skip
 @click.option("--delete", is_flag=True, help="Also delete the stored keys that are not in the source, as rsync does.")
 @click.option("--delete-prefix", metavar="PREFIX", help="Like --delete, but delete only keys with this prefix.")
 @click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
@@ -106,6 +110,7 @@ def import_(
     leased: Leased,
     lease_ttl_s: float | None,
     partial: bool,
+    may_replace: bool,
     delete: bool,
     delete_prefix: str | None,
     dry_run: bool,
@@ -134,20 +139,20 @@ def import_(
 
     Each key goes to the database that it has in the source, or to database 0 if it has none. With --db, all keys go to
     that database; a source with several databases then requires --source-db. A URL that ends in /DATABASE reads only
-    that database, and writes to --db or database 0.
+    that database, as --source-db does.
 
-    Keys are written individually, so an import is not a transaction. Keys that already have the same value and expiry
-    are not rewritten, so rerunning the command resumes an interrupted import.
+    A stored key that differs from its entry is kept, and the entry is refused, unless you pass --replace. Keys are
+    written individually, so an import is not a transaction. Rerunning the command resumes an interrupted import.
 
     Stored keys that are not in the source are kept, such as a list that Redis has emptied since the last import.
     --delete deletes them after the import, unless they have a lease. It covers the selected database. If none is
     selected, it covers all databases for a Redis source, and for any other the databases that occur in FILE.
 
     --follow moves a running Redis in: it loads a snapshot into empty databases, and then applies each change
-    exactly once. It resumes after a broken connection, and when it is run again. Finish with --cutover, which leaves
-    Redis' writers paused, and then point the clients at fastkv. Until then, keys expire only when Redis deletes them.
-    The cutover also pauses the replicas, and keeps Sentinels from failing over. Their password is read from
-    FASTKV_SENTINEL_PASSWORD.
+    exactly once. It resumes after a broken connection, and when it is run again. It stops if Redis has lost changes
+    that fastkv has. Finish with --cutover, which leaves Redis' writers paused, and then point the clients at fastkv.
+    Until then, keys expire only when Redis deletes them. The cutover also pauses the replicas, and keeps Sentinels from
+    failing over. Their password is read from FASTKV_SENTINEL_PASSWORD.
 
     Exit status: 0 nothing was refused, 1 the source, some entries or some deletions were refused.
 
@@ -156,7 +161,7 @@ def import_(
       fastkv import settings.csv --dry-run
       fastkv import consul.json
       fastkv import redis://localhost:6379
-      fastkv import redis://localhost:6379 --delete --dry-run
+      fastkv import redis://localhost:6379 --replace --delete --dry-run
       fastkv import dump.rdb --source-db 1 --db 5
       fastkv import redis://localhost:6379 --follow
     """
@@ -176,6 +181,7 @@ def import_(
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
     prefix = _prefix_to_delete(delete_prefix, delete=delete, partial=partial)
+    policy = Policy(dry_run, may_replace, leased, lease_ttl_s)
     outcome, choice = ImportSummary(), DatabaseChoice(source_db, selected_db(), may_be_empty=prefix is not None)
     with (
         exit_on_error(as_json=as_json),
@@ -202,7 +208,7 @@ def import_(
                     others.push_async_callback(other.close)
                     return other
 
-                policy, keys = Policy(dry_run, leased, lease_ttl_s), SourceKeys()
+                keys = SourceKeys()
                 entries = keys.record(source.entries)
                 await store(client_of, resp, entries, outcome, report, source.total, policy)
                 extra = ExtraKeys(kv, client_of, keys, outcome)
@@ -214,7 +220,7 @@ def import_(
 
         try:
             asyncio.run(run())
-            for refused in load_libraries(endpoints, timeout_s, () if dry_run else source.libraries):
+            for refused in load_libraries(endpoints, timeout_s, source.libraries, policy):
                 outcome.refuse(refused)
         except (FastKVError, KeyboardInterrupt):
             if outcome.total:
@@ -279,45 +285,68 @@ def _read(
 ) -> Iterator[_Selection]:
     """Yield the selected entries of the source. `notes` receives warnings about whatever else it has."""
     if isinstance(file, str):
-        redis = RedisSource(file, timeout_s)
-        if not partial:
-            redis.check_complete()
-        if redis.url_db is not None:
-            choice = choose_for_url(choice, redis.url_db)
-        databases = _redis_databases(redis, choice)
-        if databases is None:
-            notes.append("only database 0 is read, because Redis does not let this user list the others")
-            databases, choice = [0], replace(choice, source=0)
-        if (libraries := redis.libraries()) is None:
-            notes.append("function libraries are not imported, and Redis does not let this user check for any")
-        yield _from_redis(redis.count(databases), redis.entries(databases), choice, libraries or [])
+        yield _read_server(RedisSource(file, timeout_s), choice, notes, partial=partial)
         return
     append_only.check_name(file, partial=partial)
     with _open_seekable(file) as source:
+        found: list[bytes] = []
         if kind == "auto" and is_rdb(source):
-            found: list[bytes] = []
             shards = [""]
             checked = read_rdb(
                 source, verify=True, partial=partial, notes=notes, on_library=found.append, on_shard=shards.append
             )
             total = choice.count(checked)
             if str(file) != "-" and (log := append_only.newer_log(file)):
-                notes.append(f"{file} may lack the latest writes, because {log} is newer. {append_only.REMEDY}")
+                stale = f"{file} may lack the latest writes, because {log} is newer. {append_only.REMEDY}"
+                if not partial:
+                    raise incomplete(stale)
+                notes.append(stale)
             selection = _from_redis(total, read_rdb(source, verify=False, partial=partial), choice, found)
             yield selection._replace(shard=shards[-1])
             return
         strict = replace(choice, may_be_empty=False)        # only Redis' files are known to have every database
-        with open_text(source, encoding) as text:
-            try:
-                total = strict.count(read_entries(text, kind, header=header, partial=partial))
-            except BadImportError as error:
-                if name := UNSUPPORTED_SUFFIXES.get(file.suffix.lower()):
-                    message = f"import does not read {name}: convert {file} to JSON or CSV ({error})"
-                    raise BadImportError(message) from None
-                raise
-        with open_text(source, encoding) as text:
-            entries = choice.apply(read_entries(text, kind, header=header, partial=partial))
-            yield _Selection(total, entries, None if choice.only is None else [choice.only], is_redis=False)
+
+        def read(on_library: Callable[[bytes], object] = lambda source: None) -> Generator[Entry | Refused]:
+            with open_text(source, encoding) as text:
+                for entry in read_entries(text, kind, header=header, partial=partial):
+                    if isinstance(entry, Entry) and entry.type == LIBRARY_TYPE:
+                        on_library(entry.value)
+                    else:
+                        yield entry
+
+        repeated = RepeatedKeys()
+        try:
+            total = strict.count(repeated.record(read(found.append)))
+        except BadImportError as error:
+            if name := UNSUPPORTED_SUFFIXES.get(file.suffix.lower()):
+                raise BadImportError(f"import does not read {name}: convert {file} to JSON or CSV ({error})") from None
+            raise
+        repeated.locate(read())
+        with closing(read()) as entries:
+            covered = None if choice.only is None else [choice.only]
+            yield _Selection(total, choice.apply(repeated.mark(entries)), covered, is_redis=False, libraries=found)
+
+
+def _read_server(redis: RedisSource, choice: DatabaseChoice, notes: list[str], *, partial: bool) -> _Selection:
+    """Select the entries of a running Redis."""
+    if not partial:
+        redis.check_complete()
+    if redis.url_db is not None:
+        choice = choose_for_url(choice, redis.url_db)
+    databases = _redis_databases(redis, choice)
+    if databases is None:
+        if not partial:
+            raise incomplete("Redis does not let this user list its databases; allow INFO, or pass --source-db")
+        notes.append("only database 0 is read, because Redis does not let this user list the others")
+        databases, choice = [0], replace(choice, source=0)
+    if (libraries := redis.libraries()) is None:
+        if not partial and choice.source is None:
+            raise incomplete(
+                "Redis does not let this user list its function libraries; allow FUNCTION LIST, or import only "
+                "keys with --source-db"
+            )
+        notes.append("function libraries are not imported, and Redis does not let this user check for any")
+    return _from_redis(redis.count(databases), redis.entries(databases), choice, libraries or [])
 
 
 def _from_redis(

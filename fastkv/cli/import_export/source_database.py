@@ -11,6 +11,4 @@ def choose_for_url(choice: DatabaseChoice, db: int) -> DatabaseChoice:
     """Return the choice for a Redis URL that names a database. Raises UsageError if --source-db differs."""
     if choice.source not in (None, db):
         raise click.UsageError(f"--source-db {choice.source} conflicts with database {db} in the URL")
-    if db and choice.target is None:
-        click.echo(f"warning: database {db} is imported into database 0; pass --db to choose another", err=True)
-    return replace(choice, source=db, target=choice.target or 0)
+    return replace(choice, source=db)

@@ -7,6 +7,7 @@ renamed. An interrupted attempt is never continued, because its last request may
 import asyncio
 import json
 import secrets
+import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import chain
@@ -33,8 +34,9 @@ TOO_OLD = "collections require cluster protocol version 8: upgrade all nodes, an
 class CollectionWriter:
     """Compares and writes collections. Its methods raise ReplyError if the cluster refuses one."""
 
-    def __init__(self, client: RespClient) -> None:
+    def __init__(self, client: RespClient, *, replace: bool) -> None:
         self._client = client
+        self._replace = replace
         self._too_old = False
 
     async def is_stored(self, entry: Entry) -> bool:
@@ -42,13 +44,19 @@ class CollectionWriter:
 
         def compare(connection: Connection) -> bool:
             stored = CollectionReader(connection.call, entry.key).read(entry.type)
-            return stored is not None and _digest(entry.type, stored) == _digest(entry.type, entry.elements or ())
+            if stored is None:
+                return False
+            now_ms = time.time() * 1000
+            return _digest(entry.type, stored, now_ms) == _digest(entry.type, entry.elements or (), now_ms)
 
         client = self._client
         return await asyncio.wrap_future(client.threads.submit(client.run, entry.db, compare, slot=slot_of(entry.key)))
 
     async def put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
-        """Write a collection, whose TTL `left_s` returns. Raises PreconditionFailed if the key has a lease."""
+        """Write a collection, whose TTL `left_s` returns.
+
+        Raises PreconditionFailed if the key has a lease, or exists and must not be replaced.
+        """
         await asyncio.wrap_future(self._client.threads.submit(self._put, entry, left_s))
 
     def _put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
@@ -126,9 +134,10 @@ class CollectionWriter:
     def _commit(self, connection: Connection, entry: Entry, commands: Callable[[], list[Command]]) -> None:
         for _ in range(MAX_COMMIT_ATTEMPTS):
             connection.call("WATCH", entry.key)
-            if self._client.lookup(entry.db, entry.key).lease:
+            current = self._client.lookup(entry.db, entry.key)
+            if current.lease or (current.exists and not self._replace):
                 connection.call("UNWATCH")
-                raise PreconditionFailed("the key was attached to a lease during the import")
+                raise PreconditionFailed("another client has written the key during the import")
             if connection.transaction(commands()) is not None:
                 return
         raise ReplyError(f"another client changed the key during each of {MAX_COMMIT_ATTEMPTS} attempts")
@@ -146,11 +155,13 @@ def _document(text: bytes) -> object:
         return text
 
 
-def _digest(kind: str, rows: Iterable[Row]) -> int:
-    """Return a hash of the elements. Their order counts only in a list, and delivery times do not count."""
+def _digest(kind: str, rows: Iterable[Row], now_ms: float) -> int:
+    """Return a hash of the elements. Their order counts only in a list. Delivery times and expired fields do not."""
     total = 0
     for position, row in enumerate(rows):
         cells: object = row
+        if kind == "hash" and len(row) == 3 and int(row[2]) <= now_ms:
+            continue
         if kind == "list":
             cells = position, row
         elif kind == "json":

@@ -15,6 +15,7 @@ from fastkv.import_export.formats import collection_json, expiry
 from fastkv.import_export.formats.collection_json import Part, join_parts
 from fastkv.import_export.formats.etcd import is_etcd, read_etcd
 from fastkv.import_export.records import (
+    LIBRARY_TYPE,
     BadImportError,
     Entry,
     Refused,
@@ -137,6 +138,8 @@ def _entry(line: int, found: object) -> Entry | Refused | Part:
         if collection_json.is_part(named):
             others = {name: value for name, value in others.items() if name not in collection_json.FIELDS}
             return collection_json.parse_part(expiry.apply(Entry(line, _text(named, "key"), b""), others), named)
+        if named.get("type") == LIBRARY_TYPE and "key" not in named and "key_base64" not in named:
+            return Entry(line, b"", _text(named, "value"), type=LIBRARY_TYPE)
         if named.get("type") == "json":
             del others["type"]
             entry = Entry(line, _text(named, "key"), b"", type="json", elements=Elements([(_text(named, "value"),)]))

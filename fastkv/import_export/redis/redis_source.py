@@ -15,6 +15,7 @@ from fastkv.import_export.collections.collection_reader import (
     is_same_stream,
 )
 from fastkv.import_export.collections.elements import TYPES, Elements
+from fastkv.import_export.libraries import LIST_LIBRARIES, sources_by_name
 from fastkv.import_export.records import (
     BadImportError,
     Entry,
@@ -129,10 +130,10 @@ class RedisSource:
 
         with _redis_errors(self._url), self._open(protocol=2) as redis:
             try:
-                libraries = redis.execute_command("FUNCTION", "LIST", "WITHCODE")
+                libraries = redis.execute_command(*LIST_LIBRARIES)
             except ResponseError as error:
                 return [] if re.search("unknown (sub)?command", str(error)) else None
-        return sorted(fields[fields.index(b"library_code") + 1] for fields in libraries)
+        return sorted(sources_by_name(libraries).values())
 
     def _info(self) -> dict[str, Any]:
         from redis import ResponseError

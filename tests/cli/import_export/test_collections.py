@@ -51,7 +51,8 @@ def test_an_export_is_imported_whole_and_only_once(node: Node, call: Any) -> Non
     call("RPUSH", "list/large", "more")
     call("SET", "hash/large", "a string")
     call("EXPIRE", "stream/empty", 1000)
-    assert run(node, "import", "-", stdin=exported.stdout).stdout == "0 new, 3 replaced, 16 unchanged, 0 refused\n"
+    result = run(node, "import", "-", "--replace", stdin=exported.stdout)
+    assert result.stdout == "0 new, 3 replaced, 16 unchanged, 0 refused\n"
     with raw_redis(node, db=1) as other:
         assert other("MOVE", "set/small", 0) == 1
     assert contents(call) == expected
@@ -96,7 +97,7 @@ def test_a_changing_collection_is_never_a_mix_of_states(
     result = run(node, "export")
     exported = [each.encode() for text in result.stdout.splitlines() for each in json.loads(text)["elements"]]
     if page_sizes[1] > len(NUMBERS):
-        assert (result.exit_code, exported) == (0, NUMBERS[3:])
+        assert (result.exit_code, exported) == (1, NUMBERS[3:])
         assert "'jobs' changed, and is exported in a later state" in result.stderr
     else:
         assert (result.exit_code, exported, "changed during every attempt" in result.stderr) == (1, [], True)
@@ -116,8 +117,8 @@ def test_a_stream_is_exported_if_only_its_revision_changes(
 
     monkeypatch.setattr(Connection, "call", change_first)
     monkeypatch.setattr(collection_export, "PAGE_SIZES", (3, 4))
-    result = run(node, "export")
-    assert (result.exit_code, result.stdout.count('"entry"')) == (status, 0 if status else 5)
+    result = run(node, "export", "--allow-partial")
+    assert ("not exported" in result.stderr, result.stdout.count('"entry"')) == (status, 0 if status else 5)
 
 
 @pytest.mark.parametrize("lost", [2, 4], ids=["a chunk", "the rename"])
@@ -133,7 +134,7 @@ def test_a_lost_reply_duplicates_nothing(node: Node, call: Any, monkeypatch: pyt
         return replies
 
     monkeypatch.setattr(Connection, "transaction", lose_one)
-    assert run(node, "import", "-", stdin=LONG_LIST).exit_code == 0
+    assert run(node, "import", "-", "--replace", stdin=LONG_LIST).exit_code == 0
     assert set(seen) == {1, len(NUMBERS)}
     assert contents(call) == {b"jobs": (b"list", NUMBERS, 0)}
 

@@ -83,11 +83,12 @@ def test_append_only_files_are_refused_and_the_remedy_works(tmp_path: Path, node
     assert not stored(node)
 
     assert load(node, base, "--allow-partial").exit_code == 0
-    assert "may lack the latest writes" in load(node, data / "dump.rdb").stderr
+    result = load(node, data / "dump.rdb")
+    assert (result.exit_code, "may lack the latest writes" in result.stderr) == (1, True)
     with connect(node.endpoint) as kv:
         assert kv.get("balance").value == b"100"
         with closing(redis_7_0(shutil.copytree(data, tmp_path / "copy"), options=["--appendonly", "yes"])) as redis:
-            result = load(node, source_of(redis, "rdb"))
+            result = load(node, source_of(redis, "rdb"), "--replace")
         assert (result.exit_code, result.stderr, kv.get("balance").value) == (0, "", b"5")
 
 
@@ -108,9 +109,10 @@ def test_a_function_library_is_imported(redis: RealRedis, node: Node, form: str)
         call("FUNCTION", "FLUSH")
 
 
-def test_a_user_who_may_not_list_libraries_is_warned(redis: RealRedis, node: Node) -> None:
+def test_a_user_who_may_not_list_libraries_must_do_without(redis: RealRedis, node: Node) -> None:
     send(redis, "acl setuser default -function")
-    result = load(node, source_of(redis, "url"))
+    assert load(node, source_of(redis, "url")).exit_code == 1
+    result = load(node, source_of(redis, "url"), "--source-db", "0")
     assert (result.exit_code, "function libraries are not imported" in result.stderr) == (0, True)
 
 
@@ -164,10 +166,20 @@ def test_only_the_written_database_loses_keys(redis: RealRedis, node: Node) -> N
     assert stored(node) == {"0:other", "1:other", "2:k"}
 
 
+def test_the_database_in_a_url_keeps_its_number(redis: RealRedis, node: Node) -> None:
+    put(node, "0:other", "1:old")
+    send(redis, "select 1", "set k v")
+    assert load(node, source_of(redis, "url") + "?db=1", "--delete").exit_code == 0
+    assert stored(node) == {"0:other", "1:k"}
+
+
 def test_databases_that_redis_hides_keep_their_keys(redis: RealRedis, node: Node) -> None:
     put(node, "0:old", "1:hidden")
     send(redis, "acl setuser default -info -select")
-    assert "only database 0 is read" in load(node, source_of(redis, "url"), "--delete").stderr
+    result = load(node, source_of(redis, "url"), "--delete")
+    assert (result.exit_code, "list its databases" in result.stderr, len(stored(node))) == (1, True, 2)
+    assert "only database 0 is read" in load(node, source_of(redis, "url"), "--allow-partial").stderr
+    assert load(node, source_of(redis, "url"), "--delete", "--source-db", "0").exit_code == 0
     assert stored(node) == {"1:hidden"}
 
 

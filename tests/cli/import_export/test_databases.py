@@ -138,7 +138,7 @@ def test_a_cluster_without_databases_exports_and_refuses_other_databases() -> No
 
 
 @pytest.mark.long
-def test_an_export_warns_about_databases_beyond_a_lowered_limit(tmp_path: Path) -> None:
+def test_an_export_fails_for_databases_beyond_a_lowered_limit(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster
         with Client(cluster.endpoints, db=4, timeout=60) as kv:
@@ -147,6 +147,7 @@ def test_an_export_warns_about_databases_beyond_a_lowered_limit(tmp_path: Path) 
         cluster.configure(limits={"databases": 4})
         cluster.start()
         result = CliRunner().invoke(cli, ["export", "--endpoints", cluster.endpoints, "--timeout", "60"])
+    assert result.exit_code == 1
     assert "warning: database 4: not exported, because limits.databases is too low" in result.stderr
 
 
@@ -172,9 +173,9 @@ def test_the_databases_of_redis_are_kept_apart(cluster: TemporaryCluster, tmp_pa
             assert run(cluster, "import", source).exit_code == 0
             assert contents(cluster) == stored
             fill(cluster, {})
-        assert "into database 0" in run(cluster, "import", f"{url}?db=2").stderr
+        assert run(cluster, "import", f"{url}?db=2").exit_code == 0
         run(cluster, "import", f"{url}?db=2", "--db", "3")
-        assert contents(cluster) == {0: stored[2], 3: stored[2]}
+        assert contents(cluster) == {2: stored[2], 3: stored[2]}
         fill(cluster, {})
         redis(b"acl", b"setuser", b"default", b"-info")
         run(cluster, "import", url)

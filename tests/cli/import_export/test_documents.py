@@ -29,7 +29,7 @@ def test_an_export_is_imported_whole(node: Node, call: Any, tmp_path: Path, name
     call("FLUSHALL")
     call("SET", "scalar", "another type")
     for _ in range(2):
-        imported = run(node, "import", tmp_path / name)
+        imported = run(node, "import", tmp_path / name, "--replace")
         assert imported.exit_code == 0, imported.output
         assert contents(call) == expected
 
@@ -37,7 +37,7 @@ def test_an_export_is_imported_whole(node: Node, call: Any, tmp_path: Path, name
 def test_an_invalid_document_does_not_replace_the_key(node: Node, call: Any, tmp_path: Path) -> None:
     call("JSON.SET", "k", "$", "[1]")
     (tmp_path / "file.jsonl").write_text('{"key": "k", "type": "json", "value": "[1,"}\n')
-    result = run(node, "import", tmp_path / "file.jsonl")
+    result = run(node, "import", tmp_path / "file.jsonl", "--replace")
     assert (result.exit_code, call("JSON.GET", "k")) == (1, b"[1]")
     assert "invalid JSON at line 1 column 4" in result.output
 

@@ -100,7 +100,7 @@ def test_an_import_does_not_make_stored_keys_permanent_silently(kv: Client, one_
     lease = kv.grant(2000)
     kv.put("moved/leased", "holder", lease=lease)
     kv.put("moved/ttl", "1", ttl=2000)
-    result = imported(one_node, "moved/leased,other\nmoved/ttl,1\n")
+    result = imported(one_node, "moved/leased,other\nmoved/ttl,1\n", "--replace")
     assert (result.exit_code, result.stdout) == (1, "0 new, 1 replaced, 0 unchanged, 1 refused\n")
     assert "attached to a lease" in result.stderr
     assert "becomes permanent" in result.stderr
@@ -129,7 +129,7 @@ def test_a_key_that_is_written_between_the_read_and_the_write(
 
     with monkeypatch.context() as patched:
         patched.setattr(AsyncClient, "get", get_then_write)
-        result = imported(one_node, "moved/a,1\nmoved/b,1\nmoved/raced,imported\nmoved/z,1\n")
+        result = imported(one_node, "moved/a,1\nmoved/b,1\nmoved/raced,imported\nmoved/z,1\n", "--replace")
     stored = kv.get("moved/raced")
     assert (stored.value, stored.lease) == (value, lease if leased else 0)
     assert result.stdout.startswith(f"3 new, {counts}")
@@ -160,5 +160,6 @@ def test_a_user_of_one_prefix_keeps_ttls_too(tmp_path: Path) -> None:
         exported = run("export", "moved/", env=env).stdout_bytes
         kv.delete("moved/leased")
         kv.put("moved/ttl", "1", ttl=1000)
-        assert run("import", "-", stdin=exported, env=env).stdout == "0 new, 1 replaced, 0 unchanged, 1 refused\n"
+        result = run("import", "-", "--replace", stdin=exported, env=env)
+        assert result.stdout == "0 new, 1 replaced, 0 unchanged, 1 refused\n"
         assert ttls(kv) == [5000]

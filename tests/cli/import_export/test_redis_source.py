@@ -75,7 +75,8 @@ def test_a_repeated_import_takes_over_changed_ttls(tmp_path, one_node: str) -> N
         redis(b"expire", b"again/shorter", b"1000")
         redis(b"expire", b"again/expiring", b"3000")
         redis(b"persist", b"again/persisted")
-        result = run(*command)
+        assert run(*command).stdout == "0 new, 0 replaced, 0 unchanged, 4 refused\n"
+        result = run(*command, "--replace")
         assert result.stdout == "0 new, 4 replaced, 0 unchanged, 0 refused\n"
         assert [item.ttl and round(item.ttl, -3) for item in kv.scan("again/")] == [3000, 9000, None, 1000]
 

@@ -66,9 +66,9 @@ def test_each_outcome_is_reported_and_a_dry_run_writes_nothing(node: Node, kv: C
     assert (status, told["dry_run"], told["unchanged"]) == (1, True, 1)
     assert [item.value for item in kv.scan("told/")] == [b"1", b"1"]
 
-    status, out, errors = fastkv(node, "import", "-", stdin=content)
-    assert (status, out) == (1, b"1 new, 2 replaced, 1 unchanged, 3 refused\n")
-    causes = errors.splitlines()
+    status, out, errors = fastkv(node, "import", "-", "--replace", stdin=content)
+    assert (status, out) == (1, b"1 new, 1 replaced, 1 unchanged, 3 refused, 1 skipped\n")
+    causes = errors.splitlines()[1:]
     assert ["line 4:" in causes[1], "at most 65000 bytes" in causes[1]] == [True, True], causes
     assert causes[0] == "line 5: 1 columns, not 2"
     assert causes[2].startswith("line 7: 'told/large': ")
@@ -103,9 +103,8 @@ def test_an_interrupted_import_explains_how_to_resume(node: Node, tmp_path: Path
 
 
 def test_an_empty_export_is_reported(node: Node) -> None:
-    status, out, errors = fastkv(node, "export", "all.json")
-    assert (status, out) == (0, b"")
-    assert errors.startswith("no keys found with prefix 'all.json'; FILE comes after PREFIX")
+    status, out, errors = fastkv(node, "export", "none/")
+    assert (status, out, errors) == (0, b"", "no keys found with prefix 'none/'\n")
     assert fastkv(node, "export", "", "--json")[0] == 2
 
 

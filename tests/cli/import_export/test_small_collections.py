@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 
 
 def run(node: Node, source: str, *entries: dict[str, Any]) -> str:
-    words = ["import", source, "--endpoints", node.endpoint, "--timeout", "60"]
+    words = ["import", source, "--replace", "--endpoints", node.endpoint, "--timeout", "60"]
     return CliRunner().invoke(cli, words, input="\n".join(map(json.dumps, entries)), catch_exceptions=False).stdout
 
 
@@ -54,5 +54,5 @@ def test_every_difference_is_replaced(node: Node, call: Any) -> None:
 def test_the_last_entry_wins_and_a_refused_one_spares_its_batch(node: Node, call: Any) -> None:
     keys = "k", "k", "x" * 70_000, "j"
     entries = [{"key": key, "type": "list", "elements": [str(n)]} for n, key in enumerate(keys)]
-    assert run(node, "-", *entries) == "2 new, 1 replaced, 0 unchanged, 1 refused\n"
+    assert run(node, "-", *entries) == "2 new, 0 replaced, 0 unchanged, 1 refused, 1 skipped\n"
     assert call("LRANGE", "k", 0, -1) == [b"1"]
