@@ -36,12 +36,13 @@ def follow_redis(
     detach: bool,
     primary_only: bool,
     partial: bool,
+    replace: bool,
     as_json: bool,
 ) -> None:
     """Follow a Redis until a signal arrives, or until the cutover is complete."""
     source = RedisSource(url, timeout_s)
     choice, primary = _select_databases(source.url_db, choice), Primary(source, is_partial=partial)
-    if partial and choice.source is not None:
+    if partial and not detach and choice.source is not None:
         raise click.UsageError("a shard is followed with all its databases: select none, also in the URL")
     progress = PrintedProgress(primary, as_json=as_json)
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)    # a cutover must end its pause
@@ -50,9 +51,10 @@ def follow_redis(
             if client.shards:
                 raise FollowError("--follow needs an unsharded cluster: run `fastkv shard init` after the cutover")
             target = Target(client, choice, "ending" if cutover or detach else "following", progress.warn)
+            target.may_replace = replace
             with closing(Importer(primary, target, choice, progress)) as importer:
                 if detach:
-                    result = _detach(target, progress)
+                    result = _detach(target, progress, partial=partial)
                 elif cutover:
                     fence = Fence(primary, progress.warn, primary_only=primary_only)
                     result = _cut_over(primary, fence, target, importer, progress)
@@ -89,8 +91,12 @@ def _check_both_ends(primary: Primary, target: Target, fence: Fence | None = Non
         if not has_state:
             target.require_empty()
     target.warn_of_eviction()
+    history = primary.history()
     if fence is not None:
-        target.require_copy_of(primary.name, primary.identify()[1])
+        target.require_copy_of(primary.name, history.ids)
+    if not target.may_replace:
+        target.require_contained_in(primary.name, history)
+    if fence is not None:
         fence.survey(target.state.sentinels)
 
 
@@ -102,8 +108,13 @@ def _take_over(target: Target) -> bool:
 
 
 def _begin(primary: Primary, target: Target) -> None:
-    """Note which Redis is followed, for the next batch to store."""
-    target.state = target.state._replace(server=primary.name, run_id=primary.identify()[0])
+    """Note which Redis is followed, for the next batch to store. --replace covers only the history that it has now."""
+    history = primary.history()
+    if not target.may_replace:
+        target.require_contained_in(primary.name, history)
+    elif not target.is_contained_in(history):
+        target.state = target.state.invalidated()._replace(replication_id="", offset=0)
+    target.state = target.state._replace(server=primary.name, run_id=history.run_id)
     target.waits_for_cluster = True
 
 
@@ -137,11 +148,11 @@ def _cut_over(primary: Primary, fence: Fence, target: Target, importer: Importer
     return _Result(message, paused_s)
 
 
-def _detach(target: Target, progress: PrintedProgress) -> _Result:
+def _detach(target: Target, progress: PrintedProgress, *, partial: bool) -> _Result:
     if not target.load_state():
         raise FollowError(f"nothing to detach: the key {target.state_key_name} was not found")
-    ending.require_complete(target)     # before it interrupts an importer that is loading
+    ending.require_complete(target, partial=partial)     # before it interrupts an importer that is loading
     if _take_over(target):
         with returning_on_failure(target, progress):
-            ending.detach(target, progress.warn)
+            ending.detach(target, progress.warn, partial=partial)
     return _Result(f"detached at offset {target.state.offset}: later changes in Redis are not in fastkv")

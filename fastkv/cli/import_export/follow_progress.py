@@ -72,6 +72,8 @@ class PrintedProgress(Progress):
             self._samples.append((end, now_s))
         while self._samples and self._samples[0][0] <= offset:
             self._samples.popleft()
+        if self.has_stale_documents and offset == end:      # a lag of 0 allows --detach
+            return None, None
         return end - offset, round(now_s - self._samples[0][1], 1) if self._samples else 0.0
 
     def _describe(self, lag_bytes: int | None, lag_s: float | None) -> str:

@@ -175,7 +175,8 @@ def import_(
             choice = DatabaseChoice(source_db, selected_db())
             follow_redis(
                 str(file), choice, endpoints, timeout_s,
-                cutover=cutover, detach=detach, primary_only=primary_only, partial=partial, as_json=as_json,
+                cutover=cutover, detach=detach, primary_only=primary_only, partial=partial, replace=may_replace,
+                as_json=as_json,
             )  # fmt: skip
         return
     if lease_ttl_s is not None and leased != "expire":
@@ -254,7 +255,7 @@ def _check_follow_options(flag: str, file: Path | str) -> None:
     if not isinstance(file, str):
         raise click.UsageError(f"{flag} requires the URL of a running Redis, such as redis://localhost:6379")
     context = click.get_current_context()
-    excluded = COPY_OPTIONS | ({"follow", "cutover", "partial"} if flag == "--detach" else set())
+    excluded = COPY_OPTIONS | ({"follow", "cutover", "may_replace"} if flag == "--detach" else set())
     for option in context.command.params:
         if option.name in excluded and context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
             raise click.UsageError(f"{flag} cannot be combined with {option.opts[0]}")

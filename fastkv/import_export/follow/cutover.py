@@ -20,11 +20,13 @@ from fastkv.import_export.follow.primary import Position, Primary
 from fastkv.import_export.follow.progress import Progress
 from fastkv.import_export.follow.target import Target, Write
 from fastkv.import_export.follow.translator import key_with_deadline
+from fastkv.import_export.records import name_key
 
 MARGIN_S = 30
 SLOWEST_KEYS_PER_S = 2000
 """A round releases only deadlines that are later than MARGIN_S after its end, if it runs at this rate."""
 MAX_ROUNDS = 50
+NAMED_KEYS = 10
 CAUGHT_UP_S = 0.5
 """Writers are paused only after the importer has reached the end of the stream within this time."""
 
@@ -103,6 +105,8 @@ class Cutover:
             self._fence.close()
             slots = self._primary.slots()
             self._catch_up(timeout_s)
+            if _find_stale(self._target):
+                raise Disconnected("a JSON document could not be copied")
             for db, keys in self._held.pages():
                 release(self._target, db, keys, 0)
         except BaseException as error:
@@ -119,7 +123,11 @@ class Cutover:
 
     def _catch_up(self, timeout_s: float) -> None:
         goal, deadline_s = self._primary.position(), time.monotonic() + timeout_s
-        while not self._importer.has_applied(goal):
+        self._apply_until(lambda: self._importer.has_applied(goal), deadline_s)
+        self._apply_until(self._importer.has_copied_documents(), deadline_s)
+
+    def _apply_until(self, is_done: Callable[[], bool], deadline_s: float) -> None:
+        while not is_done():
             if time.monotonic() > deadline_s:
                 raise Disconnected("timed out waiting for the last changes")
             self._importer.apply_next()
@@ -139,15 +147,32 @@ class Cutover:
         self._fence.open()
 
 
-def require_complete(target: Target) -> None:
-    """Raise FollowError if the copy cannot be detached."""
+def _find_stale(target: Target) -> list[tuple[int, bytes]]:
+    """Return the documents that Redis has changed, and that are not copied yet."""
+    cursor, found = target.scan_stale(b"0")
+    while cursor != b"0":
+        cursor, more = target.scan_stale(cursor)
+        found += more
+    return found
+
+
+def require_complete(target: Target, *, partial: bool) -> str:
+    """Raise FollowError if the copy cannot be detached. Return a warning about the stale documents, if `partial`."""
     if target.state.phase == "incomplete":
         raise FollowError("cannot detach, because fastkv has no complete copy: run --follow, which loads a snapshot")
+    if target.state.phase == "finished" or not (stale := _find_stale(target)):
+        return ""
+    names = ", ".join(name_key(key, db) for db, key in stale[:NAMED_KEYS])
+    warning = f"JSON documents ({len(stale):,}, such as {names}) lack their last changes in Redis"
+    if not partial:
+        raise FollowError(f"cannot detach: {warning}. Run --follow, or if Redis is lost, pass --allow-partial")
+    return warning
 
 
-def detach(target: Target, warn: Callable[[str], None]) -> None:
+def detach(target: Target, warn: Callable[[str], None], *, partial: bool) -> None:
     """End following without Redis."""
-    require_complete(target)
+    if warning := require_complete(target, partial=partial):
+        warn(warning)
     try:
         target.apply([])
     except KeysLost as error:

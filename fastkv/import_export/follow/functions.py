@@ -1,13 +1,12 @@
 """Copies function libraries. They belong to no database, so the state lists those that came from Redis."""
 
-import re
 from collections.abc import Iterator, Sequence
 from io import BytesIO
 
+from fastkv.import_export.follow.errors import FollowError
 from fastkv.import_export.follow.target import Target
+from fastkv.import_export.libraries import LIST_LIBRARIES, library_name, sources_by_name
 from fastkv.rdb.cursor import FOOTER_BYTES, Cursor
-
-NAME = re.compile(rb"""\bname=["']?(\w+)""", re.IGNORECASE)
 
 
 def apply_function(target: Target, arguments: Sequence[bytes]) -> None:
@@ -40,7 +39,10 @@ def delete_libraries(target: Target, names: Sequence[str]) -> None:
 
 def _record(target: Target, sources: Sequence[bytes]) -> None:
     """List libraries before they are loaded, so that an interruption leaves none unlisted."""
-    names = {match[1].decode() for match in map(NAME.search, sources) if match}
+    names = {library_name(source): source for source in sources}
+    for name in () if target.may_replace else names.keys() - target.state.libraries:
+        if sources_by_name(target.read(0, *LIST_LIBRARIES, "LIBRARYNAME", name)).get(name) not in (None, names[name]):
+            raise FollowError(f"fastkv has another function library named {name!r}: pass --replace to overwrite it")
     target.apply([], target.state._replace(libraries=sorted({*target.state.libraries, *names})))
 
 

@@ -3,13 +3,14 @@
 import time
 from collections.abc import Callable
 from contextlib import closing
-from functools import cached_property
 from typing import NoReturn
 
 from fastkv.import_export.database_choice import DatabaseChoice
 from fastkv.import_export.follow.deadlines import hold_again
+from fastkv.import_export.follow.documents import Documents
 from fastkv.import_export.follow.errors import (
     LOAD_AGAIN,
+    Disconnected,
     FollowError,
     KeysLost,
     NeedsSnapshot,
@@ -40,6 +41,7 @@ class Importer:
         self._choice = choice
         self._progress = progress
         self._stream: _Stream | None = None
+        self._snapshot_run_id = ""
         self.on_applied: Callable[[list[Write]], None] | None = None
 
     def close(self) -> None:
@@ -72,6 +74,12 @@ class Importer:
         """Return whether the target has all changes up to a position of Redis."""
         return self.replication_id == position.replication_id and self._target.state.offset >= position.offset
 
+    def has_copied_documents(self) -> Callable[[], bool]:
+        """Return a test of whether the documents that are stale now have been copied. Others may be stale by then."""
+        assert self._stream is not None
+        documents, passes = self._stream.documents, self._stream.documents.passes
+        return lambda: not documents.has_stale or documents.passes > passes + 1
+
     def has_missed_changes(self, timeout_s: float) -> bool:
         """Return whether Redis has changed a followed key after the target's position. Apply nothing."""
         state, end, deadline_s = self._target.state, self._primary.position(), time.monotonic() + timeout_s
@@ -96,6 +104,13 @@ class Importer:
         stream = self._stream
         assert stream is not None
         pending = stream.pending
+        try:
+            stream.documents.read_page(stream.link.replication_id)
+        except Disconnected as error:       # the marks stay
+            self._progress.warn(f"{error}; reconnecting")
+        self._progress.has_stale_documents = stream.documents.has_stale
+        if stream.add_documents():
+            wait_s = 0
         for command, offset in stream.read(wait_s):
             try:
                 change = stream.translator.translate(command, offset)
@@ -111,6 +126,8 @@ class Importer:
                 self._commit(stream, len(pending))
                 apply_function(self._target, change.function)
             pending.append(change)
+            stream.last = change
+            stream.add_documents()
         count = len(pending)
         if pending and pending[-1].offset - self._target.state.offset <= MAX_TRANSACTION_BYTES:
             while count and pending[count - 1].in_transaction:
@@ -141,18 +158,24 @@ class Importer:
             self._commit(stream, count - first)
             return
         del stream.pending[:count]
+        stream.documents.notice(writes)
+        self._progress.has_stale_documents = stream.documents.has_stale
         stream.link.applied_offset = self._progress.offset = last.offset
         self._progress.commands += sum(change.has_effect for change in changes)
         if self.on_applied is not None:
             self.on_applied(writes)
 
     def _open_stream(self, link: Link, state: State) -> _Stream:
-        translator = Translator(self._choice, state.selected_db, has_valkey_json=self._has_valkey_json)
-        return _Stream(link, state, translator)
+        documents = Documents(self._primary, self._target, self._choice)
+        return _Stream(link, state, Translator(self._choice, state.selected_db), documents)
 
-    @cached_property
-    def _has_valkey_json(self) -> bool:
-        return b"module:name=json," in self._primary.call("INFO", "modules")
+    def _check_history(self, snapshot: Position) -> None:
+        """Raise FollowError unless the snapshot that Redis has announced continues the copy."""
+        history = self._primary.history()
+        if history.end.replication_id != snapshot.replication_id:
+            raise Disconnected(f"{self._primary.name} has restarted or failed over")
+        self._target.require_contained_in(self._primary.name, history)
+        self._snapshot_run_id = history.run_id
 
     def _resume(self) -> None:
         try:
@@ -160,7 +183,7 @@ class Importer:
         except KeysLost as error:
             raise NeedsSnapshot(error.cause) from None
         state = self._target.state
-        link = Link(self._primary, Position(state.replication_id, state.offset), self._progress)
+        link = Link(self._primary, Position(state.replication_id, state.offset), self._progress, self._check_history)
         self._stream = self._open_stream(link, state)
         self._progress.phase, self._progress.offset = "following", state.offset
         hold_again(self._target)
@@ -169,16 +192,17 @@ class Importer:
         target, progress = self._target, self._progress
         progress.phase, progress.offset, progress.snapshot_bytes, progress.loaded_bytes = "receiving", None, 0, 0
         self._primary.require_only_shard()
-        link = Link(self._primary, None, progress)
+        link = Link(self._primary, None, progress, self._check_history)
         try:
             with link.snapshot() as (file, position):       # the previous copy stays until the new one has arrived
                 progress.phase, progress.offset, began_s = "loading", position.offset, time.monotonic()
                 with target.ignoring_lost_keys():
-                    target.apply([], target.state.invalidated())
+                    state = target.state.invalidated()._replace(run_id=self._snapshot_run_id, **position._asdict())
+                    target.apply([], state)
                     target.clear()
                     delete_libraries(target, target.state.libraries)
                 load_snapshot(file, self._choice, target, progress, link.check)
-            target.apply([], target.state._replace(phase="following", **position._asdict()))
+            target.apply([], target.state._replace(phase="following"))
         except BaseException:
             link.close()
             raise
@@ -190,11 +214,21 @@ class Importer:
 class _Stream:
     """A link, and what has been read from it but not applied."""
 
-    def __init__(self, link: Link, state: State, translator: Translator) -> None:
+    def __init__(self, link: Link, state: State, translator: Translator, documents: Documents) -> None:
         self.link = link
         self._reader = RespReader(state.offset, only_commands=True)
         self.translator = translator
+        self.documents = documents
         self.pending: list[Change] = []
+        self.last = Change([], state.offset, state.selected_db, in_transaction=False)
+        """The change that was read last."""
+
+    def add_documents(self) -> bool:
+        """Add the documents that were read at the end of the last change, and return whether there are any."""
+        last = self.last
+        due = self.documents.take_due(self.link.replication_id, last.offset)
+        self.pending += (Change(writes, last.offset, last.selected_db, last.in_transaction) for writes in due)
+        return bool(due)
 
     def read(self, wait_s: float) -> list[tuple[list[bytes], int]]:
         """Return the next commands, each with the offset of its end."""

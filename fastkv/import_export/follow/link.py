@@ -29,9 +29,16 @@ SILENCE_S = 60.0
 
 
 class Link:
-    """Receives the stream after a position. Without a position, it first receives a snapshot."""
+    """Receives the stream after a position. Without a position, it first receives a snapshot.
 
-    def __init__(self, primary: Primary, position: Position | None, progress: Progress) -> None:
+    The link's thread calls `on_full_sync` when Redis announces a snapshot. It may raise FollowError or Disconnected.
+    """
+
+    def __init__(
+        self, primary: Primary, position: Position | None, progress: Progress,
+        on_full_sync: Callable[[Position], None] = lambda position: None,
+    ) -> None:  # fmt: skip
+        self._on_full_sync = on_full_sync
         self._primary = primary
         self._progress = progress
         self._received = position
@@ -108,6 +115,7 @@ class Link:
                 self._received = Position(new_id[0], received.offset) if new_id else received
                 self._progress.note(f"resumed at offset {received.offset}")
             case ["+FULLRESYNC", replication_id, offset]:
+                self._on_full_sync(Position(replication_id, int(offset)))
                 if received is not None:
                     raise NeedsSnapshot("Redis no longer has the changes since the last position (repl-backlog-size)")
                 self._snapshot_attempts += 1

@@ -18,6 +18,28 @@ class Position(NamedTuple):
     offset: int
 
 
+class History(NamedTuple):
+    """What a server knows about the origin of its data."""
+
+    run_id: str
+    end: Position
+    previous_end: Position | None
+    """Where the stream before a failover or a restart ends in this server's data."""
+
+    @property
+    def ids(self) -> set[str]:
+        """The IDs of the process and of its streams."""
+        return {self.run_id, *(each.replication_id for each in (self.end, self.previous_end) if each)} - {""}
+
+    def contains(self, position: Position, run_id: str) -> bool:
+        """Return whether the data includes all changes up to a position, which a process with `run_id` has sent."""
+        ends = {each.replication_id: each.offset for each in (self.end, self.previous_end) if each is not None}
+        if position.replication_id in ends:
+            return position.offset <= ends[position.replication_id]
+        # A primary changes its ID when it frees or creates its backlog. A promoted one would name a previous stream.
+        return run_id == self.run_id and self.previous_end is None and position.offset <= self.end.offset
+
+
 class Primary(Server):
     """The server at the source's URL. With `is_partial`, it is one shard of a Redis Cluster."""
 
@@ -48,22 +70,29 @@ class Primary(Server):
 
     def position(self) -> Position:
         """Return the end of the stream."""
+        return self.position_in(self._required_info("replication"))
+
+    def history(self) -> History:
+        """Return the streams from which the data comes."""
+        info = self._required_info("default")
+        next_offset = int(info.get("second_repl_offset", -1))
+        previous_end = Position(info["master_replid2"], next_offset - 1) if next_offset > 0 else None
+        return History(info.get("run_id", ""), self.position_in(info), previous_end)
+
+    def _required_info(self, section: str) -> dict[str, str]:
         try:
-            info = self.info("replication")
+            return self.info(section)
         except ReplyError as error:
             raise self.refusal("INFO", error) from None
+
+    def position_in(self, info: dict[str, str]) -> Position:
+        """Return the end of the stream according to INFO. Raises FollowError unless the server is a primary."""
         if info.get("role") == "slave":
             address = f"{info.get('master_host')}:{info.get('master_port')}"
             raise FollowError(f"{self.name} is a replica: run the command with the URL of its primary, {address}")
         if "master_replid" not in info:
             raise self.refusal("PSYNC", "INFO has no replication ID")
         return Position(info["master_replid"], int(info["master_repl_offset"]))
-
-    def identify(self) -> tuple[str, set[str]]:
-        """Return the ID of the process, and all IDs that it has: also those of its current and previous stream."""
-        info = self.info()
-        ids = {info.get(name, "") for name in ("run_id", "master_replid", "master_replid2")}
-        return info.get("run_id", ""), ids - {""}
 
     @contextmanager
     def replication_socket(self) -> Iterator[socket.socket]:
@@ -83,7 +112,7 @@ class Primary(Server):
         return FollowError(
             f"{self.name} does not allow {command} ({cause}). Following needs a user with +psync +replconf +info. "
             "If a hosted service forbids them, import without --follow, stop the writers, and import again with "
-            "--delete"
+            "--replace --delete"
         )
 
 

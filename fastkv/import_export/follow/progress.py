@@ -18,6 +18,8 @@ class Progress:
         self.commands = 0
         self.offset: int | None = None
         """The applied position in the replication stream."""
+        self.has_stale_documents = False
+        """Whether JSON documents have changed before that position, and are not copied yet."""
         self._on_message = on_message
         self._last_message = ""
 

@@ -37,8 +37,7 @@ class Server:
 
     def info(self, section: str = "default") -> dict[str, str]:
         """Return the fields of INFO."""
-        lines = self.call("INFO", section).decode(errors="replace").splitlines()
-        return dict(line.split(":", 1) for line in lines if ":" in line)
+        return parse_info(self.call("INFO", section))
 
     def shell_command(self, *command: Argument) -> str:
         """Return how an operator sends a command, apart from credentials."""
@@ -65,6 +64,11 @@ class Server:
             raise Disconnected(f"{self.name}: {error}") from None
         finally:
             connection.disconnect()
+
+
+def parse_info(reply: bytes) -> dict[str, str]:
+    """Return the fields in a reply to INFO."""
+    return dict(line.split(":", 1) for line in reply.decode(errors="replace").splitlines() if ":" in line)
 
 
 class Replica(NamedTuple):

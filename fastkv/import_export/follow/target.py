@@ -17,7 +17,7 @@ from typing import Any, Literal, NamedTuple
 from fastkv.codec import PRIVATE_DB, escape_bytes
 from fastkv.errors import NotDone, OutcomeUnknown
 from fastkv.import_export.database_choice import DatabaseChoice
-from fastkv.import_export.follow import valkey_json
+from fastkv.import_export.follow import stale_marks
 from fastkv.import_export.follow.errors import (
     LOAD_AGAIN,
     FollowError,
@@ -27,6 +27,7 @@ from fastkv.import_export.follow.errors import (
     Replaced,
     advise_against_eviction,
 )
+from fastkv.import_export.follow.primary import History, Position
 from fastkv.import_export.follow.sentinels import Announcement
 from fastkv.import_export.records import name_key
 from fastkv.import_export.redis.resp_client import RespClient
@@ -50,7 +51,7 @@ deadline. It compares correctly with the deadlines that a cutover has released."
 Role = Literal["following", "ending", "resigned"]
 """What the process that wrote a batch is doing. A batch's name is `PROCESS.NUMBER.ROLE`."""
 
-APPLY = valkey_json.FUNCTIONS + """
+APPLY = """
 local previous, batch, state, home, complete_until_ms, needs_all_keys = unpack(ARGV, 1, 6)
 local stored = redis.call('HMGET', KEYS[1], 'batch', 'failed', 'error', 'counts')
 if stored[1] == batch then return stored[2] and {'failed', stored[2], stored[3]} or {'applied'} end
@@ -73,13 +74,14 @@ for db, count in pairs(counts) do
     if count_keys(db) < count then return {'lost', db} end
 end
 
-local before = {}
+local before, selected = {}
 local function enter(db)
     local reply = redis.pcall('SELECT', db)
     if not (reply.err or before[db]) then before[db] = count_keys(db) end
+    selected = db
     return reply
 end
-
+""" + stale_marks.FUNCTIONS + """
 local function expire_fields_if(key, deadline, hold_ms, conditions, ...)
     local fields, new, deadlines = {...}, tonumber(deadline), redis.pcall('HPEXPIRETIME', key, ...)
     local chosen = {}
@@ -103,7 +105,7 @@ end
 
 local words, call, type, unpack = ARGV, redis.pcall, type, unpack
 local own = {SELECT = enter, deliver = deliver, expire_fields_if = expire_fields_if}
-own.json_delete, own.json_clear, own.json_set = json_delete, json_clear, json_set
+own.mark_stale, own.mark_if_stale, own.unmark_stale = mark_stale, mark_if_stale, unmark_stale
 local at, last = 7, #ARGV
 while at <= last do
     local stop, handler, reply = at + words[at], own[words[at + 1]]
@@ -113,9 +115,12 @@ while at <= last do
         reply = call(unpack(words, at + 1, stop))
     end
     if type(reply) == 'table' and reply.err then
-        redis.call('SELECT', home)
-        redis.call('HSET', KEYS[1], 'batch', batch, 'failed', at - 7, 'error', reply.err)
-        return {'failed', at - 7, reply.err}
+        if not handler then reply = retry_without_documents(reply, {unpack(words, at + 1, stop)}) end
+        if type(reply) == 'table' and reply.err then
+            redis.call('SELECT', home)
+            redis.call('HSET', KEYS[1], 'batch', batch, 'failed', at - 7, 'error', reply.err)
+            return {'failed', at - 7, reply.err}
+        end
     end
     at = stop + 1
 end
@@ -152,6 +157,7 @@ class State(NamedTuple):
     phase: Literal["incomplete", "following", "finished"] = "incomplete"
     replication_id: str = ""
     offset: int = 0
+    """The position that the keys have reached, also if the copy is incomplete."""
     selected_db: int = 0
     """The database that the stream has selected at the offset."""
     first_deadline_ms: int | None = None
@@ -169,9 +175,7 @@ class State(NamedTuple):
 
     def invalidated(self) -> State:
         """Return the state of a copy that a new snapshot must replace."""
-        return State(
-            self.source_db, libraries=self.libraries, sentinels=self.sentinels, server=self.server, run_id=self.run_id
-        )
+        return self._replace(phase="incomplete", selected_db=0, first_deadline_ms=None, slots="")
 
 
 class Target:
@@ -192,6 +196,8 @@ class Target:
         self.state_key_name = name_key(STATE_KEY, self._home)
         self.has_applied = False
         """Whether this process has applied a batch."""
+        self.may_replace = False
+        """Whether to overwrite other libraries, and to discard a copy that Redis does not contain at the start."""
         self.waits_for_cluster = False
         """Whether to retry for as long as the cluster is unavailable."""
 
@@ -265,7 +271,24 @@ class Target:
         if state.server not in ("", server) and ids.isdisjoint([state.run_id, state.replication_id]):
             raise FollowError(
                 f"fastkv has a copy of {state.server}, and {server} is another Redis: correct the URL or "
-                "--endpoints, or replace the copy with --follow"
+                "--endpoints, or discard the copy with --follow --replace"
+            )
+
+    def is_contained_in(self, history: History) -> bool:
+        """Return whether a Redis has every change that the copy has, so that its snapshot loses nothing (ADR 156)."""
+        state = self.state
+        if not state.replication_id:        # the copy was discarded, has not begun, or comes from release 0.6
+            return state.run_id == history.run_id or not self.batch
+        return history.contains(Position(state.replication_id, state.offset), state.run_id)
+
+    def require_contained_in(self, server: str, history: History) -> None:
+        """Raise FollowError if the copy may have the only version of some keys."""
+        if not self.is_contained_in(history):
+            keep = "run --detach" if self.state.phase == "following" else "save what it has with `fastkv export`"
+            raise FollowError(
+                f"{server} lacks changes that fastkv has copied, or cannot show that it has them: it has restarted, "
+                "was replaced by a lagging replica, or is another Redis. Nothing was deleted. To keep the copy, "
+                f"{keep}. To discard it and load this Redis, run --follow --replace"
             )
 
     def require_empty(self) -> None:
@@ -362,6 +385,12 @@ class Target:
             while cursor != b"0":
                 cursor, keys = self.read(db, "EVAL_RO", SCAN_EXPIRING, 0, cursor or 0, PAGE_KEYS)
                 yield db, keys
+
+    def scan_stale(self, cursor: bytes) -> tuple[bytes, list[tuple[int, bytes]]]:
+        """Return the next cursor, and the database and key of documents that are marked as stale."""
+        options = "MATCH", stale_marks.FIELD_PATTERN, "COUNT", PAGE_KEYS
+        cursor, cells = self.read(self._home, "HSCAN", STATE_KEY, cursor, *options)
+        return cursor, list(map(stale_marks.parse_field, cells[::2]))
 
     def is_state_key(self, db: int, key: bytes) -> bool:
         """Return whether a key holds the importer's state."""

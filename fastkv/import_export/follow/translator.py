@@ -2,7 +2,8 @@
 
 Redis replicates only commands that succeeded, and rewrites most of those that depend on time or chance. So conditions
 can be dropped, and a command without a rule here is passed on: fastkv either executes it, or stops the importer.
-Every write command of fastkv is in one of IGNORED, REWRITES, SPECIAL, VERBATIM and NEVER_REPLICATED.
+Every write command of fastkv is in one of IGNORED, REWRITES, SPECIAL, VERBATIM and NEVER_REPLICATED, or is a JSON
+command. Those are never replayed, because their effect differs between modules and versions.
 """
 
 import time
@@ -13,9 +14,9 @@ from typing import NamedTuple
 
 from fastkv.import_export.collections.collection_commands import add_commands
 from fastkv.import_export.database_choice import DatabaseChoice
-from fastkv.import_export.follow import valkey_json
 from fastkv.import_export.follow.deadlines import FIELD_HOLD_MS, held, held_field
 from fastkv.import_export.follow.errors import Unsupported
+from fastkv.import_export.follow.stale_marks import MARK_IF_STALE, mark_changed
 from fastkv.import_export.follow.target import DELIVER, EXPIRE_FIELDS_IF, MAX_WORDS, Write
 from fastkv.rdb import kinds
 from fastkv.rdb.cursor import Cursor
@@ -36,13 +37,13 @@ INEXACT_TRIM = (
     "fastkv may keep entries that Redis has trimmed, or trim more of those that all groups have acknowledged"
 )
 FIXED_WORDS = {
-    **dict.fromkeys((b"DEL", b"UNLINK", b"MSET", b"JSON.MSET"), 1),
+    **dict.fromkeys((b"DEL", b"UNLINK", b"MSET"), 1),
     **dict.fromkeys(b"LPUSH LPUSHX RPUSH RPUSHX SADD SREM HSET HMSET HDEL ZADD ZREM XDEL PFADD".split(), 2),
-    **dict.fromkeys((b"XACK", b"JSON.ARRAPPEND"), 3),
+    b"XACK": 3,
 }
 """The commands that can be split, and the number of words before their elements."""
 PART_WORDS = 1998
-"""A multiple of six, so that pairs and triples stay together."""
+"""Even, so that pairs stay together."""
 
 
 class Change(NamedTuple):
@@ -68,8 +69,7 @@ class Change(NamedTuple):
 class Translator:
     """Translates the commands of one stream, in order."""
 
-    def __init__(self, choice: DatabaseChoice, selected_db: int, *, has_valkey_json: bool = False) -> None:
-        self._has_valkey_json = has_valkey_json
+    def __init__(self, choice: DatabaseChoice, selected_db: int) -> None:
         self._choice = choice
         self.selected_db = selected_db
         self._in_transaction = False
@@ -101,10 +101,12 @@ class Translator:
             return Change([], offset, self.selected_db, self._in_transaction, function=command[1:])
         elif name in (b"EVAL", b"EVALSHA") and db is not None:
             raise Unsupported("Redis replicates scripts verbatim; set lua-replicate-commands to yes")
+        elif db is not None and name.startswith(b"JSON."):
+            writes = [(db, mark) for mark in mark_changed(command)]
+        elif db is not None and name in (b"RENAME", b"RENAMENX"):
+            writes = [(db, (MARK_IF_STALE, command[1], b"%d" % db, command[2])), (db, (b"RENAME", *command[1:]))]
         elif db is not None and name not in IGNORED:
             commands = REWRITES[name](command) if name in REWRITES else [command]
-            if self._has_valkey_json and name.startswith(b"JSON.") and name in VERBATIM:
-                commands = valkey_json.rewrite(command)
             for rewritten in commands:
                 writes += [(db, rewritten)] if len(rewritten) <= MAX_WORDS else [(db, c) for c in _split(rewritten)]
             if name in (b"XADD", b"XTRIM") and _is_inexact(command):
@@ -127,7 +129,10 @@ class Translator:
             return [(db, (b"DEL", command[1]))] if is_move and db is not None else []
         if db is None:
             raise Unsupported("the key comes from a database that is not followed")
-        return [(db, command if is_move else (*command[:3], b"DB", b"%d" % other, b"REPLACE"))]
+        mark = db, (MARK_IF_STALE, command[1], b"%d" % other, command[1 if is_move else 2])
+        if is_move:     # a stale document may be in the way
+            return [mark, (other, (b"DEL", command[1])), (db, command)]
+        return [mark, (db, (*command[:3], b"DB", b"%d" % other, b"REPLACE"))]
 
 
 def key_with_deadline(write: Write) -> tuple[int, bytes] | None:
@@ -136,7 +141,7 @@ def key_with_deadline(write: Write) -> tuple[int, bytes] | None:
     name = command[0]
     if name in (b"PEXPIREAT", b"HPEXPIREAT", EXPIRE_FIELDS_IF, b"RESTORE") or (name == b"SET" and len(command) == 5):
         return db, command[1]
-    if name in (b"RENAME", b"RENAMENX"):
+    if name == b"RENAME":
         return db, command[2]
     if name == b"MOVE":
         return int(command[2]), command[1]
@@ -296,6 +301,7 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     b"SETEX": _setex,
     b"PSETEX": _setex,
     b"MSETEX": _msetex,
+    b"SETNX": lambda command: [(b"SET", *command[1:])],
     b"MSETNX": lambda command: [(b"MSET", *command[1:])],
     **dict.fromkeys((b"DELEX", b"DELIFEQ"), lambda command: [(b"DEL", command[1])]),
     **dict.fromkeys(EXPIRE_COMMANDS, _expire),
@@ -310,17 +316,15 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     b"XCLAIM": _xclaim,
 }
 """The commands that fastkv must execute in another form."""
-SPECIAL = {b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"MOVE", b"COPY", b"FUNCTION", b"EVAL", b"EVALSHA"}
-"""The writes for which `Translator` has a branch, because they are not confined to the selected database's keys."""
+SPECIAL = set(b"FLUSHALL FLUSHDB SWAPDB MOVE COPY RENAME RENAMENX FUNCTION EVAL EVALSHA".split())
+"""The writes for which `Translator` has a branch, because they need the number of a database, or concern none."""
 VERBATIM = set(b"""
-    APPEND DECR DECRBY GETSET INCR INCRBY MSET SETNX SETRANGE BITFIELD BITOP SETBIT PFADD PFMERGE
-    DEL UNLINK PERSIST RENAME RENAMENX SORT HDEL HINCRBY HMSET HSET HSETNX
+    APPEND DECR DECRBY GETSET INCR INCRBY MSET SETRANGE BITFIELD BITOP SETBIT PFADD PFMERGE
+    DEL UNLINK PERSIST SORT HDEL HINCRBY HMSET HSET HSETNX
     LINSERT LMOVE LPOP LPUSH LPUSHX LREM LSET LTRIM RPOP RPOPLPUSH RPUSH RPUSHX
     SADD SDIFFSTORE SINTERSTORE SMOVE SREM SUNIONSTORE GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE
     ZADD ZDIFFSTORE ZINCRBY ZINTERSTORE ZPOPMAX ZPOPMIN ZRANGESTORE ZREM ZREMRANGEBYLEX ZREMRANGEBYRANK
     ZREMRANGEBYSCORE ZUNIONSTORE XACK XDEL XGROUP XSETID
-    JSON.SET JSON.MSET JSON.MERGE JSON.DEL JSON.FORGET JSON.CLEAR JSON.TOGGLE JSON.NUMINCRBY JSON.NUMMULTBY
-    JSON.STRAPPEND JSON.ARRAPPEND JSON.ARRINSERT JSON.ARRPOP JSON.ARRTRIM
 """.split())  # fmt: skip
 """The writes that are safe to pass on: they set no deadline, never block, and depend on neither time nor chance."""
 NEVER_REPLICATED = {

@@ -145,7 +145,8 @@ class Import:
 
             def has_applied() -> bool:
                 state = json.loads(call("HGET", STATE_KEY, "state") or "{}")
-                return state.get("replication_id") == goal[0] and state["offset"] >= goal[1]
+                is_loaded = state.get("phase", "incomplete") != "incomplete"
+                return is_loaded and state["replication_id"] == goal[0] and state["offset"] >= goal[1]
 
             self.wait_until(has_applied, f"the position {goal}")
 

@@ -196,12 +196,20 @@ def test_a_second_snapshot_replaces_the_libraries_of_redis_only(
     assert names() == [b"first", b"own", b"restored", b"streamed"]
     with running_redis() as restarted:
         restarted.call("FUNCTION", "LOAD", library("renamed", "b"))
-        with Import(node.endpoint, restarted.url, *options, "--follow") as importer:
+        with Import(node.endpoint, restarted.url, *options, "--follow", "--replace") as importer:
             importer.wait_for_output("loaded 0 keys")
             assert names() == [b"own", b"renamed"]
             restarted.call("FUNCTION", "RESTORE", payload, "FLUSH")
             importer.catch_up(restarted, node)
     assert names() == [b"own", b"restored"]
+
+
+def test_another_library_of_the_same_name_is_replaced_only_on_request(node: Node, source: Source, call: Any) -> None:
+    call("FUNCTION", "LOAD", library("shared", "ours"))
+    source.call("FUNCTION", "LOAD", library("shared", "theirs"))
+    result = run(node, source.url, "--cutover")
+    assert (result.exit_code, "pass --replace" in result.stderr, call("FCALL", "ours", 0)) == (1, True, b"shared")
+    assert (run(node, source.url, "--cutover", "--replace").exit_code, call("FCALL", "theirs", 0)) == (0, b"shared")
 
 
 @contextmanager
@@ -408,7 +416,7 @@ def test_tls_and_a_password_and_a_user_without_psync(node: Node, tmp_path: Path,
         error = json.loads(output.splitlines()[-1])
         assert (status, error["code"]) == (1, "FOLLOW_FAILED")
         assert "does not allow PSYNC" in error["error"]
-        assert "import again with --delete" in error["error"]
+        assert "import again with --replace --delete" in error["error"]
         source.call("ACL", "SETUSER", "mover", "+psync")
         status, output = finish(node.endpoint, url, "--cutover", REDISCLI_AUTH="a secret")
         assert (status, call("GET", "k")) == (0, b"v"), output
