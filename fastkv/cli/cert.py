@@ -29,7 +29,7 @@ def days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., An
 
 
 class CertificateExistsError(FastKVError):
-    """A CA already exists. Replacing it would invalidate the certificates that it signed."""
+    """A CA already exists, or a certificate's file belongs to another holder."""
 
     code = "CERTIFICATE_EXISTS"
 
@@ -52,7 +52,7 @@ def _certificate_errors(*, as_json: bool) -> Iterator[None]:
         try:
             yield
         except FileExistsError as error:
-            raise CertificateExistsError(f"{error}; replacing it would invalidate its certificates") from None
+            raise CertificateExistsError(str(error)) from None
         except FileNotFoundError as error:
             raise NoAuthorityError(f"{error.filename} not found: create a CA with `fastkv cert ca`") from None
         except (OSError, ValueError) as error:

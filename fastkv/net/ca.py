@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from fastkv.net.certificates import WILDCARD_NODE, node_uri
-from fastkv.net.chain import is_issuer
+from fastkv.net.chain import is_issuer, uris_of
 
 _PublicKey = ec.EllipticCurvePublicKey
 
@@ -45,7 +45,7 @@ class CertificateAuthority:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in (directory / CA_KEY, directory / CA_CERT):
             if path.exists():
-                raise FileExistsError(f"{path} already exists")
+                raise FileExistsError(f"{path} already exists; replacing it would invalidate its certificates")
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
         builder = (
@@ -118,7 +118,10 @@ class CertificateAuthority:
     def _issue(
         self, name: str, names: list[x509.GeneralName], uses: list[x509.ObjectIdentifier], days: int
     ) -> Path:
-        """Generate a key, sign its certificate, and write both files, replacing each atomically."""
+        """Generate a key, sign its certificate, and write both files, replacing each atomically.
+
+        Raise FileExistsError if the files belong to a CA, or to another node or client.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
             _certificate_builder(_name(name), self._certificate.subject, key.public_key(), days)
@@ -133,9 +136,30 @@ class CertificateAuthority:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self._key, hashes.SHA256())
         path = self._new_path(name)
+        _check_replaceable(path, certificate)
         write_atomically(path.with_suffix(".key"), _key_pem(key), 0o600)
         write_atomically(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return path
+
+
+def _check_replaceable(path: Path, new: x509.Certificate) -> None:
+    """Raise FileExistsError if `path` has another holder's certificate. CAs, nodes and clients share the names."""
+    try:
+        old = x509.load_pem_x509_certificate(path.read_bytes())
+    except (FileNotFoundError, ValueError):     # an invalid file is of no use to its holder
+        return
+    if _holder(old) != _holder(new):
+        raise FileExistsError(
+            f"{path} belongs to {_holder(old)}, not to {_holder(new)}; use another name, or move it and its key away"
+        )
+
+
+def _holder(certificate: x509.Certificate) -> str:
+    if any(isinstance(each.value, x509.BasicConstraints) and each.value.ca for each in certificate.extensions):
+        return "a CA"
+    if uris := uris_of(certificate):
+        return f"the node {uris[0]}"
+    return f"the client {certificate.subject.rfc4514_string().removeprefix('CN=')}"
 
 
 def _certificate_builder(

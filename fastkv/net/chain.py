@@ -31,7 +31,7 @@ class Chain:
             raise ssl.SSLError(f"{cert} is not a valid PEM certificate") from None
         trusted = _without_superseded(_load_bundle(ca)) if ca else []
         issuers = _issuers(presented, trusted)
-        self.uris = _uris(presented[0])
+        self.uris = uris_of(presented[0])
         """The URIs among the subject alternative names of the first certificate."""
         self._required = [_expiry(each, "certificate", cert) for each in presented]
         self._required += [_expiry(each, "CA certificate", ca) for each in issuers]
@@ -91,7 +91,8 @@ def _issuers(presented: Sequence[x509.Certificate], trusted: Sequence[x509.Certi
     return chain[len(presented) :]
 
 
-def _uris(certificate: x509.Certificate) -> list[str]:
+def uris_of(certificate: x509.Certificate) -> list[str]:
+    """Return the URIs among a certificate's subject alternative names."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, ValueError):

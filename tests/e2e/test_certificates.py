@@ -80,6 +80,7 @@ def test_a_certificate_of_another_cluster_is_named_everywhere(pair: Cluster, tmp
     checked = run(*check)
     assert (checked.exit_code, cause in checked.stderr) == (2, True)
 
+    (certs / "nodes.crt").unlink()
     authority.node(name, "*", [], 90)
     assert run(*check).exit_code == 0
     wait_until_healthy(pair)

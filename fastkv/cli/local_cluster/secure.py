@@ -62,13 +62,14 @@ class SecureFiles:
 
         Raises OSError if a file cannot be written, and ValueError if the existing CA is invalid.
         """
-        from fastkv.net.ca import CertificateAuthority, write_atomically
+        from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority, write_atomically
         from fastkv.net.certificates import WILDCARD_NODE
 
         if self.ca.exists():
             authority = CertificateAuthority.open(self.directory)
         else:
             authority = CertificateAuthority.create(self.directory, "fastkv local cluster", CA_DAYS)
+        authority.path_of(SHARED_CERT_NAME).unlink(missing_ok=True)     # it may name an earlier cluster
         issued = authority.node(cluster, WILDCARD_NODE, hosts, NODE_DAYS)
         for suffix in (".crt", ".key") if is_shard else ():     # a certificate names one cluster
             issued.with_suffix(suffix).replace(self.directory / f"{cluster}{suffix}")
