@@ -560,8 +560,8 @@ class HistorySettings:
     age_s: int = integer(600, "s", 1, 86_400 * 30, "The maximum age of a change in memory.")
     disk_bytes: int = integer(
         0, "bytes", 0, 1024 * GIB,
-        "The maximum size of the history on disk, which survives restarts. 0 keeps none. With `server.etcd_port`, the "
-        "default is 2 GiB.",
+        "The maximum size of the history on disk, which survives restarts. 0 keeps none, and deletes an existing one. "
+        "The default is 2 GiB with `server.etcd_port`, or if the node already has a history on disk.",
     )
     disk_age_s: int = integer(
         0, "s", 0, 86_400 * 3650,

@@ -3,6 +3,7 @@
 import dataclasses
 import errno
 import ipaddress
+import os
 import socket
 from operator import attrgetter
 from typing import Any
@@ -22,6 +23,8 @@ MAX_MIRRORED_VALUE_BYTES = 256 * MIB
 """A binary value doubles as text, and PostgreSQL's fields have less than 1 GiB."""
 ETCD_HISTORY_DISK_BYTES = 2 << 30
 """etcd's default quota, which its history counts against."""
+HISTORY_NAME = "history"
+"""As in `storage.directory`, which this layer cannot import."""
 MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
 """The defaults of 0.2. Other settings never lower a default below them."""
 
@@ -65,7 +68,7 @@ def fit_default_limits(config: NodeConfig, origins: Origins) -> NodeConfig:
 
 
 def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
-    """Fit the sizes that are not set to the memory budget, and keep the history on disk if the etcd port is enabled."""
+    """Fit the sizes that are not set to the memory budget, and decide whether the history is on disk by default."""
     budget = MemoryBudget.of(config.limits.memory_bytes)
     defaults = {path: budget.share(fraction, attrgetter(path)(config)) for path, fraction in SETTING_SHARES.items()}
     is_set = "limits.request_memory_bytes" in origins
@@ -74,7 +77,7 @@ def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
         defaults[path] = min(attrgetter(path)(config), max(request_bytes // fraction, min_bytes))
     defaults["limits.watches"] = min(config.limits.watches, budget.watches)
     defaults["storage.lmdb_map_bytes"] = fit_map(config.storage.lmdb_map_bytes)
-    if config.server.etcd_port:
+    if config.server.etcd_port or os.path.isdir(config.data_dir / HISTORY_NAME):    # a default deletes no history
         defaults["history.disk_bytes"] = ETCD_HISTORY_DISK_BYTES
     for path, value in defaults.items():
         if path not in origins:

@@ -144,6 +144,24 @@ def test_without_the_etcd_port_only_the_setting_creates_files(tmp_path, disk_byt
             assert kv.get("busy/00", revision=1).value[:5] == b"00000"
 
 
+def test_only_an_explicit_setting_deletes_the_history(tmp_path):
+    with running_cluster(tmp_path, 1, etcd=True, settings=SETTINGS) as cluster:
+        node = cluster.leader()
+        with binary_client(node) as kv:
+            first = kv.put("k", "first")
+        churn(cluster, 20)
+        cluster.close()
+        node.etcd_port = 0
+        cluster.start()
+        with binary_client(node) as kv:
+            kv.put("k", "second")
+            assert kv.get("k", revision=first).value == b"first"
+        cluster.close()
+        cluster.configure(history={"disk_bytes": 0})
+        cluster.start()
+        assert not (node.data_path / "history").exists()
+
+
 @pytest.mark.needs("etcdctl")
 def test_watchers_and_lock_waiters_of_quiet_keys_continue_after_a_kill(tmp_path):
     with running_cluster(tmp_path, 1, etcd=True, settings=SETTINGS) as cluster, contextlib.ExitStack() as cleanup:
