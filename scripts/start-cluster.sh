@@ -22,8 +22,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 defaults=(
-    --config "${KV_CONFIG:-$ROOT/config/multi-node-cluster.yaml}"
-    --data-dir "${KV_DATA_DIR:-$ROOT/data/cluster}"
+    --config "${KV_CONFIG-$ROOT/config/multi-node-cluster.yaml}"
+    --data-dir "${KV_DATA_DIR-$ROOT/data/cluster}"
 )
 extra=''
 for argument in "$@"; do

@@ -18,4 +18,4 @@ if [[ ! -x $VENV/bin/fastkv ]]; then
     say "nothing to stop: fastkv is not installed in .venv, so no cluster was started from this checkout"
     exit 0
 fi
-exec "$VENV/bin/fastkv" cluster stop --data-dir "${KV_DATA_DIR:-$ROOT/data/cluster}" "$@"
+exec "$VENV/bin/fastkv" cluster stop --data-dir "${KV_DATA_DIR-$ROOT/data/cluster}" "$@"

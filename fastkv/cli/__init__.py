@@ -3,6 +3,7 @@
 Shared by the commands:
 
 * `options`: common options and parameter types; `raw_args`: arguments that may start with a dash
+* `empty_values`: refuses empty options and variables
 * `client_factory`: clients with TLS and credentials; `node_status`: queries every node; `backup_source`: selects the
   node for a backup
 * `scope`: what each command covers if the cluster is sharded; `shard_choice`: selects and names one shard;
@@ -87,13 +88,15 @@ class Commands(click.Group):
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Import and return the named command, or return None if it does not exist."""
+        from fastkv.cli.empty_values import refuse_empty_values
+
         name = ALIASES.get(name, name)
         if name not in COMMANDS:
             return None
         module, _, attribute = COMMANDS[name].partition(":")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
-        return command
+        return refuse_empty_values(command)
 
     def main(
         self,

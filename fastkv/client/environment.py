@@ -11,14 +11,21 @@ SYSTEM_CA = "system"
 _TRUE, _FALSE = ("1", "true", "t", "yes", "y", "on"), ("", "0", "false", "f", "no", "n", "off")
 
 
+def _read_variable(name: str) -> str | None:
+    """Return a variable, or None if it is not set. Raises ValueError if it is empty (docs/adr/0166)."""
+    if (text := os.environ.get(name)) == "":
+        raise ValueError(f"{name} is empty: give it a value, or unset it")
+    return text
+
+
 def endpoints_from_env() -> str:
-    """Return FASTKV_ENDPOINTS, or an empty string."""
-    return os.environ.get("FASTKV_ENDPOINTS", "")
+    """Return FASTKV_ENDPOINTS, or an empty string if it is not set. Raises ValueError if it is empty."""
+    return _read_variable("FASTKV_ENDPOINTS") or ""
 
 
 def db_from_env() -> int:
     """Return FASTKV_DB, or 0. Raises ValueError if it is not a number."""
-    text = os.environ.get("FASTKV_DB") or "0"
+    text = _read_variable("FASTKV_DB") or "0"
     try:
         return int(text)
     except ValueError:

@@ -7,7 +7,7 @@ allowed.
 import dataclasses
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -83,6 +83,9 @@ SERVER_VARIABLES = {
 }
 """Environment variables that override a key of the `server` section and have no flag."""
 
+MAY_BE_EMPTY = ("KV_LOG_LEVEL", "KV_LOG_FORMAT", *LIBPQ_VARIABLES)
+"""Variables that count as unset if they are empty, because the default is harmless, or because libpq does so."""
+
 SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://")
 """Matches variables that Kubernetes (for a Service named kv-http) or Docker (for a link) injects, such as
 KV_HTTP_PORT=tcp://10.0.0.1:80. They are not settings of this node.
@@ -138,7 +141,7 @@ def load_with_origins(
 ) -> tuple[NodeConfig, Origins]:
     """Load the configuration like `load_config`, and also return the source of each setting."""
     _check_variable_names(environ)
-    overrides = _overrides(environ, flags)
+    overrides = _overrides(environ, flags, [key for key in ENVIRONMENT if key != "config"])
     file = config_path(path, environ)
     base, origins = load_file(file)
     file_is_empty = file is not None and not origins.locations
@@ -175,13 +178,13 @@ def load_with_origins(
 
 def config_path(path: Path | None, environ: Mapping[str, str]) -> Path | None:
     """Return the configuration file from the flag or KV_CONFIG, or None."""
-    text, origin = (str(path), "--config") if path else (environ.get("KV_CONFIG"), "KV_CONFIG")
+    text, origin = (str(path), "--config") if path else (_read_variable(environ, "KV_CONFIG"), "KV_CONFIG")
     return Path(Override(text, origin).checked(PATH)) if text else None
 
 
 def data_dir_override(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
     """Return the data directory from --data-dir or KV_DATA_DIR, or None."""
-    return _data_dir_override(_overrides(environ, {"data_dir": flag}))
+    return _data_dir_override(_overrides(environ, {"data_dir": flag}, ["data_dir"]))
 
 
 def load_file(path: Path | None) -> tuple[NodeConfig, Origins]:
@@ -334,13 +337,21 @@ def _check_variable_names(environ: Mapping[str, str]) -> None:
             raise ConfigError(f"{meant}: the name of the variable contains {describe(hidden[0])}")
 
 
-def _overrides(environ: Mapping[str, str], flags: Mapping[str, Any]) -> dict[str, Override]:
+def _read_variable(environ: Mapping[str, str], name: str) -> str | None:
+    """Return a variable, or None if it is not set. Raise ConfigError if it is empty (docs/adr/0166)."""
+    if environ.get(name) == "" and name not in MAY_BE_EMPTY:
+        raise ConfigError(f"{name} is empty: give it a value, or unset it")
+    return environ.get(name) or None
+
+
+def _overrides(environ: Mapping[str, str], flags: Mapping[str, Any], keys: Iterable[str]) -> dict[str, Override]:
     overrides = {}
-    for key, variable in ENVIRONMENT.items():
+    for key in keys:
+        variable = ENVIRONMENT[key]
         if flags.get(key) is not None:
             overrides[key] = Override(str(flags[key]), "--" + key.replace("_", "-"))
-        elif environ.get(variable) and not SERVICE_LINK.match(environ[variable]):
-            overrides[key] = Override(environ[variable], variable)
+        elif (text := _read_variable(environ, variable)) and not SERVICE_LINK.match(text):
+            overrides[key] = Override(text, variable)
     return overrides
 
 
@@ -406,7 +417,7 @@ def _own_server(
 
 def _with_variables(base: ServerSettings, environ: Mapping[str, str], origins: Origins) -> ServerSettings:
     for variable, key in SERVER_VARIABLES.items():
-        if text := environ.get(variable):
+        if text := _read_variable(environ, variable):
             origins.locations[f"server.{key}"] = variable
             base = dataclasses.replace(base, **{key: Override(text, variable).checked(rules(ServerSettings)[key])})
     return base
@@ -416,7 +427,7 @@ def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Ori
     given: dict[str, dict[str, Any]] = {"storage": {}, "storage.postgres": {}}
 
     def read(variable: str, name: str) -> None:
-        text = environ.get(variable)
+        text = _read_variable(environ, variable)
         if text and not SERVICE_LINK.match(text):
             section, _, key = name.rpartition(".")
             if may_contain_password(key, text):

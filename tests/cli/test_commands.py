@@ -235,7 +235,7 @@ def test_serve_refuses_a_bad_configuration_with_status_2(tmp_path: Path) -> None
     assert result.exit_code == 2
     assert result.stderr.startswith(f"error: {path}:2: raft.election_timout_ms: unknown key")
     assert result.stderr.count("\n") == 1
-    result = run("serve", "--host", "0.0.0.0", env={"KV_CONFIG": ""})
+    result = run("serve", "--host", "0.0.0.0", env={"KV_CONFIG": None})
     assert result.exit_code == 2
     assert "insecure" in result.stderr
 

@@ -21,7 +21,8 @@ def cluster():
 
 
 def in_database(cluster, db, command):
-    done = run(*command.split(), "--json", env={"FASTKV_ENDPOINTS": cluster.endpoints, "FASTKV_DB": str(db)})
+    variables = {"FASTKV_ENDPOINTS": cluster.endpoints, "FASTKV_DB": None if db is None else str(db)}
+    done = run(*command.split(), "--json", env=variables)
     assert done.exit_code == 0, done.output
     return json.loads(done.stdout)
 
@@ -41,7 +42,7 @@ def test_a_quota_limits_only_the_selected_database(cluster):
     quotas = in_database(cluster, 3, "quota set 5MiB")
     assert not quotas["cluster"]["quota_bytes"]
     assert quotas["databases"]["3"]["quota_bytes"] == 5 << 20
-    assert in_database(cluster, "", "quota set 1GiB")["cluster"]["quota_bytes"] == 1 << 30
+    assert in_database(cluster, None, "quota set 1GiB")["cluster"]["quota_bytes"] == 1 << 30
 
 
 @pytest.mark.e2e

@@ -61,7 +61,8 @@ def test_bad_settings_stop_a_container_with_an_error_message(engine: Engine, ima
     for arguments, said in (
         (("--env", "KV_HTTP_PORT=http"), "KV_HTTP_PORT"),
         (("--env", "KV_CONFIG=/etc/fastkv/compose.yaml"), "RAFT_NODE_ID"),
-        (("--env", "KV_CONFIG=", "--env", "KV_HOST=0.0.0.0"), "security.insecure"),
+        (("--env", "KV_CONFIG="), "KV_CONFIG is empty"),
+        (("--env", "KV_CONFIG=/dev/null", "--env", "KV_HOST=0.0.0.0"), "security.insecure"),
     ):
         done = engine.run("docker", "run", "--rm", "--network=none", *arguments, image, check=False)
         assert done.returncode == 2, done.stderr

@@ -84,7 +84,8 @@ class Node:
 
     def variables(self) -> dict[str, str]:
         """Return the environment variables that configure this node."""
-        return {"RAFT_NODE_ID": self.node_id, "KV_ETCD_PORT": str(self.etcd_port or ""), **self.environment}
+        etcd = {"KV_ETCD_PORT": str(self.etcd_port)} if self.etcd_port else {}
+        return {"RAFT_NODE_ID": self.node_id, **etcd, **self.environment}
 
     def start(self, *, wrap: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> None:
         """Start the process without waiting for it. The arguments add to the attributes, for this start only."""
