@@ -189,8 +189,8 @@ def test_the_image_issues_and_renews_a_certificate_that_safari_accepts(tmp_path:
         return validity.days, names.get_values_for_type(x509.DNSName)
 
     assert start_container() == (820, ["localhost"])
-    CertificateAuthority.open(certs).node("c", "*", ["db1.example.com"], 3650)      # as earlier images did
+    CertificateAuthority.open(certs).node("fastkv", "*", ["db1.example.com"], 3650)      # as earlier images did
     assert start_container() == (820, ["db1.example.com", "localhost"])
-    CertificateAuthority.open(certs).node("c", "*", [], 3650)
+    CertificateAuthority.open(certs).node("fastkv", "*", [], 3650)
     (certs / "lock").unlink()
     assert start_container()[0] == 3650, "a certificate that the user provided is not changed"
