@@ -595,7 +595,7 @@ def _() -> AbstractContextManager[Any]:
         is_new = self._searched_term != self._raft.term
         recover(self)
         if is_new:
-            self._unsent.extend([RECOVER, holder.to_bytes(8, "little")] for holder in sorted(self._copies.holders))
+            self._unsent.extend([RECOVER, each.to_bytes(8, "little"), b""] for each in sorted(self._copies.holders))
 
     return mock.patch.object(PopRecovery, "_recover_gone_holders", recover_all)
 

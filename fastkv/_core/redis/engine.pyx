@@ -46,7 +46,6 @@ from fastkv._core.redis.internal_commands.kept_pops import INTERNAL_COMMANDS, KE
 from fastkv._core.redis.internal_commands.renew_logins import RENEW_LOGINS, renew_logins
 from fastkv._core.redis.internal_commands.set_quota import SET_QUOTA, set_quota
 from fastkv._core.redis.internal_commands.sweep import SWEEP, sweep
-from fastkv._core.redis.leader.pop_copies import COPY_COMMANDS
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 log = logging.getLogger(__name__)
@@ -311,11 +310,11 @@ cdef class Engine:
 
     cdef bint run_internal(self) except -1:
         """Execute a command that only nodes send."""
+        if self.copies.try_run(self.arguments):
+            self.is_internal = True             # a popped element must be returned even to a full database
+            return True
         cdef list arguments = self.arguments[:]
         cdef bytes name = arguments[0]
-        if name in COPY_COMMANDS:
-            self.is_internal = True             # a popped element must be returned even to a full database
-            return self.copies.run(arguments)
         if name in INTERNAL_COMMANDS:
             self.is_internal = name != KEEP
             return self.kept_pops.run(self.context, arguments)

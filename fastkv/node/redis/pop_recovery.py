@@ -14,9 +14,17 @@ from typing import Final
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.connection.command_ingress import CommandIngress
-from fastkv._core.redis.connection.pop_tickets import TicketSets
+from fastkv._core.redis.connection.pop_tickets import Releaser, TicketSets
 from fastkv._core.redis.internal_commands import kept_pops
-from fastkv._core.redis.leader.pop_copies import CANCEL, RECOVER, RELEASE, RETURN, TICKET_SET, holder_of
+from fastkv._core.redis.leader.pop_copies import (
+    CANCEL,
+    MAX_TICKET_BYTES,
+    RECOVER,
+    RELEASE,
+    RETURN,
+    TICKET_SET,
+    holder_of,
+)
 from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch, decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip
@@ -28,8 +36,6 @@ log = logging.getLogger(__name__)
 
 type Command = list[bytes]
 
-TICKET_BYTES_PER_COMMAND: Final = 16 * TICKET_SET.size
-"""The leader may have to rewrite a record for each set."""
 MAX_IN_FLIGHT: Final = 64
 GROUP_SIZE: Final = 64
 FIRST_UNDO_TICKET: Final = 1 << 63
@@ -57,7 +63,7 @@ class PopRecovery:
         self._holder = _holder_named(self._name)
         self.tickets = ingress.tickets
         self.tickets.holder = int.from_bytes(self._holder, "little")
-        ingress.add_releases = self._add_releases
+        self._releaser = ingress.releaser = Releaser(outbox, self.tickets)
         self._undo_ticket = FIRST_UNDO_TICKET
         self._now = self._retry_at = self._in_flight = self._searched_term = 0
         self._undone: list[Command] = []
@@ -71,12 +77,8 @@ class PopRecovery:
     @property
     def busy(self) -> bool:
         """Whether a release or a return is not committed yet."""
-        return self._has_unsent or self._in_flight > 0
-
-    @property
-    def _has_unsent(self) -> bool:
-        tickets = self.tickets
-        return any((tickets.released, tickets.returned, tickets.cancelled, self._undone, self._unsent))
+        tickets, in_flight = self.tickets, self._in_flight + len(self._releaser.in_flight)
+        return any((tickets.released, tickets.returned, tickets.cancelled, self._undone, self._unsent, in_flight))
 
     def issue_old_ticket(self) -> tuple[int, Command]:
         """Return a ticket for a pop under protocol version 11, and the arguments to put before the pop's own."""
@@ -109,31 +111,26 @@ class PopRecovery:
         machine = self._machine
         if self._raft.role == LEADER and machine.applied_term == self._raft.term and not machine.is_applying:
             self._recover_gone_holders()
-        if self._unsent:
-            self._send_unsent()
+        if self._unsent or self._releaser.has_failed:
+            self.flush()
 
     def flush(self) -> None:
         """Send the releases and returns now, unless one has just failed."""
-        tickets, undone, self._undone = self.tickets, self._undone, []
+        tickets, undone, self._undone, self._releaser.has_failed = self.tickets, self._undone, [], False
         self._unsent.extend(self._commands_for(RELEASE, tickets.released))
         self._unsent.extend(self._commands_for(CANCEL, tickets.cancelled))
         self._unsent.extend(self._commands_for(RETURN, tickets.returned))
         self._unsent.extend(reversed(undone))
-        self._send_unsent()
-
-    def _add_releases(self, batch: CommandBatch) -> None:
-        """Put the releases before the commands of a batch, of which one may have caused them."""
-        for command in self._commands_for(RELEASE, self.tickets.released):
-            self._send(batch, command)
+        if self._now < self._retry_at or not self._machine.capabilities.redis_effects:
+            return
+        while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
+            self._send(batch, self._unsent.popleft())
 
     def _commands_for(self, name: bytes, tickets: TicketSets) -> list[Command]:
         """Empty `tickets`, and return the commands for them, the newest first."""
-        encoded, first_new = tickets.take(), self.tickets.first_new_group
-        if not first_new and 0 < len(encoded) <= TICKET_BYTES_PER_COMMAND:
-            return [[name, self._holder, encoded]]
-        sets = sorted(TICKET_SET.iter_unpack(encoded), reverse=True)
+        sets, first_new = sorted(TICKET_SET.iter_unpack(tickets.take()), reverse=True), self.tickets.first_new_group
         encoded = b"".join([TICKET_SET.pack(group, mask) for group, mask in sets if group >= first_new])
-        step = TICKET_BYTES_PER_COMMAND
+        step = MAX_TICKET_BYTES
         commands = [[name, self._holder, encoded[at : at + step]] for at in range(0, len(encoded), step)]
         for group, mask in sets:
             if group < first_new:
@@ -145,12 +142,6 @@ class PopRecovery:
         if name == RELEASE:
             return [[kept_pops.RELEASE, self._name, *tickets]]
         return [[kept_pops.RETURN, self._name, ticket] for ticket in tickets]
-
-    def _send_unsent(self) -> None:
-        if self._now < self._retry_at or not self._machine.capabilities.redis_effects:
-            return
-        while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
-            self._send(batch, self._unsent.popleft())
 
     def _send(self, batch: CommandBatch, command: Command) -> None:
         self._in_flight += 1
@@ -169,8 +160,6 @@ class PopRecovery:
 
     def _answered(self, command: Command, status: int, flags: int, revision: int, payload: bytes) -> None:
         self._in_flight -= 1
-        if status == Status.OK and command[0] == RELEASE:
-            return
         is_recovery = command[0] in (RECOVER, kept_pops.RECOVER)
         if is_recovery:
             self._recovering.discard((command[0], command[1]))      # the leader continues while the holder has records
@@ -224,7 +213,7 @@ class PopRecovery:
         for command, since in self._missed_since.items():
             if self._now - since >= self._parameters.status_expiry_ticks and command not in self._recovering:
                 self._recovering.add(command)
-                self._unsent.append(list(command))
+                self._unsent.append([*command, b""])
 
 
 def _has_record(command: Command) -> bool:

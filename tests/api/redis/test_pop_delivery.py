@@ -6,6 +6,7 @@ import struct
 
 import pytest
 
+from fastkv._core.codes import Status
 from fastkv._core.redis.connection import pop_tickets
 from fastkv.api.redis import pop_delivery
 from tests.api.redis.client import Client
@@ -101,6 +102,16 @@ def test_what_is_kept(served, commands, is_kept):
     worker.close()
     served.node.wait(served.server.settle_pops())
     assert (served.machine.revision - revision, private_records(served)) == (1, 0)
+
+
+@pytest.mark.usefixtures("stopped_time")
+def test_a_release_whose_batch_is_refused_is_sent_again(served):
+    worker, ingress = served.connect("LPOP q"), served.node.runtime.node.commands.ingress
+    with served.stalled():
+        served.submit(worker, "LPOP q")
+        served.node.call(lambda: ingress.refuse_open_writes(Status.OVERLOADED))
+    assert isinstance(worker.answer(), Exception)
+    assert (remaining(served), private_records(served)) == ([b"b", b"c"], 0)
 
 
 def test_clients_cannot_send_the_internal_commands(served):

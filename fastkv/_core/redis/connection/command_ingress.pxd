@@ -4,7 +4,7 @@ cimport cython
 
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.connection.pop_tickets cimport PopTickets
+from fastkv._core.redis.connection.pop_tickets cimport PopTickets, Releaser
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.requests cimport CommandBatch
 
@@ -37,7 +37,7 @@ cdef class CommandIngress:
     cdef Arguments replies              # for the one that is writing the replies of a transaction
     cdef public bint wakes              # whether a request for the leader wakes the node
     cdef readonly PopTickets tickets
-    cdef public object add_releases     # is called with a batch for the leader before it closes, if there are any
+    cdef public Releaser releaser       # is set before the first ticket is issued
 
     # Return the open batch to which to add a request, or None if requests are refused; `refusal` then has the Status.
     # Reads may join writes, to keep their order.

@@ -3,7 +3,7 @@ from enum import IntEnum
 from typing import final
 
 from fastkv._core.frontend.ingress import Ingress
-from fastkv._core.redis.connection.pop_tickets import PopTickets
+from fastkv._core.redis.connection.pop_tickets import PopTickets, Releaser
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.requests import CommandBatch
 
@@ -20,7 +20,7 @@ class CommandIngress:
     reader: Engine
     wakes: bool
     tickets: PopTickets
-    add_releases: Callable[[CommandBatch], None] | None
+    releaser: Releaser
     has_lease: Callable[[], bool] | None
     def __init__(self, ingress: Ingress, engine: Engine, read_time: Callable[[], tuple[int, bool]]) -> None: ...
     def refusal(self, writes: bool) -> int: ...

@@ -41,8 +41,8 @@ cdef inline Py_ssize_t size_of(CommandBatch batch) noexcept:
 cdef CommandBatch close_writes(CommandIngress owner):
     """Return the open batch for the leader, and open a new one."""
     cdef CommandBatch batch = owner.writes
-    if owner.tickets.released.length and batch.members:     # they need no entry of their own then
-        owner.add_releases(batch)
+    if owner.tickets.released.length and batch.members:
+        owner.releaser.add_to(batch)
     owner.tickets.end_group()
     batch.close()
     owner.writes = CommandBatch()

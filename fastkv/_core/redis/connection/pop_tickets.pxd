@@ -4,7 +4,10 @@ cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.requests cimport CommandBatch
 
 
 @cython.final
@@ -26,6 +29,18 @@ cdef class PopTickets:
     # Start a group for the next batch, so that the leader writes each record once.
     cdef void end_group(self) noexcept
     cdef bint is_old(self, uint64_t ticket) noexcept
+
+
+@cython.final
+cdef class Releaser(Sink):
+    cdef PopTickets tickets
+    cdef Arguments arguments
+    cdef uint64_t last_id
+    cdef readonly dict in_flight    # the tickets of each request
+    cdef public bint has_failed     # tickets are back in `released`, and no batch may follow to take them
+
+    # Add the released tickets to a batch, before the commands of its members, of which one may have released them.
+    cdef int add_to(self, CommandBatch batch) except -1
 
 
 cdef struct Delivery:

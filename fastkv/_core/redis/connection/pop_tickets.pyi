@@ -1,6 +1,7 @@
 from typing import final
 
 from fastkv._core.buffer import WriteBuffer
+from fastkv._core.frontend.replies import Outbox, Sink
 
 POLL_S: float
 DELIVERED_POLLS: int
@@ -17,6 +18,12 @@ class PopTickets:
     returned: TicketSets
     cancelled: TicketSets
     def issue(self, is_old: bool = False) -> int: ...
+
+@final
+class Releaser(Sink):
+    in_flight: dict[int, bytes]
+    has_failed: bool
+    def __init__(self, outbox: Outbox, tickets: PopTickets) -> None: ...
 
 @final
 class Deliveries: ...

@@ -7,21 +7,26 @@ RESP has no acknowledgement. The copy of a pop is released once the kernel has a
 * a second has passed in which the client's machine had acknowledged everything.
 
 Other commands release nothing, because a worker may need several before it has registered its job.
-`node/redis/pop_recovery.py` sends the results to the leader.
+A release travels in the next batch of commands. `node/redis/pop_recovery.py` sends all that remains.
 """
 
 cimport cython
-from libc.stdint cimport uint64_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 from libc.string cimport memmove
 from posix.ioctl cimport ioctl
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.frontend.replies cimport Outbox, Sink
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.helpers.glob cimport matches
-from fastkv._core.redis.requests cimport TICKETS_PER_GROUP
+from fastkv._core.redis.requests cimport Client, CommandBatch, RECORD_COMMAND, TICKETS_PER_GROUP, write_borrowed
 from fastkv._core.redis.slices cimport are_equal, borrow
 from fastkv._core.redis.workspace cimport Pages
+
+from fastkv._core.redis.leader.pop_copies import MAX_TICKET_BYTES, RELEASE
 
 cdef extern from "<linux/sockios.h>":
     int SIOCOUTQ, SIOCOUTQNSD
@@ -36,6 +41,8 @@ cdef enum:
     LINGERING_POLLS = 10            # stalled ones, after which a client that has closed its side will not answer
 
 cdef Pages UNLIMITED = Pages()
+cdef bytes RELEASE_NAME = RELEASE
+cdef Py_ssize_t MAX_RELEASE_BYTES = MAX_TICKET_BYTES
 
 
 cdef inline uint64_t mask_of(uint64_t ticket) noexcept:
@@ -82,6 +89,50 @@ cdef class PopTickets:
 
     cdef bint is_old(self, uint64_t ticket) noexcept:
         return ticket // TICKETS_PER_GROUP < self.first_new_group
+
+
+@cython.final
+cdef class Releaser(Sink):
+    """Lets releases travel with the commands of clients, so that they need no entry of their own."""
+
+    def __init__(self, Outbox outbox not None, PopTickets tickets not None):
+        Sink.__init__(self, outbox)
+        self.tickets, self.arguments, self.in_flight = tickets, Arguments(), {}
+
+    cdef int add_to(self, CommandBatch batch) except -1:
+        cdef TicketSets released = self.tickets.released
+        cdef Client client = Client(0, NULL, 0, 0, 2, 0, NULL)
+        cdef uint8_t[8] holder
+        cdef Py_ssize_t at
+        cdef Key sets
+        for at in range(0, released.length, SET_BYTES):
+            if load_u64(released.data + at) < self.tickets.first_new_group:
+                return 0
+        store_u64(holder, self.tickets.holder)
+        while released.length:
+            sets.nbytes = min(released.length, MAX_RELEASE_BYTES)
+            released.length -= sets.nbytes
+            sets.at = released.data + released.length
+            self.last_id += 1
+            self.in_flight[self.last_id] = key_bytes(sets)
+            self.arguments.clear()
+            self.arguments.add(borrow(RELEASE_NAME))
+            self.arguments.add(Key(&holder[0], 8))
+            self.arguments.add(sets)
+            batch.begin(self, self.last_id, None, &client, self.stats.counts.now_us)
+            batch.requests.put_u8(RECORD_COMMAND)
+            write_borrowed(batch.requests, self.arguments)
+        return 0
+
+    cdef int write_reply(
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
+        const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
+    ) except -1:
+        cdef bytes sets = self.in_flight.pop(request_id)
+        if status != Status.OK:
+            self.tickets.released.put(sets, len(sets))
+            self.has_failed = True
+        return 0
 
 
 cdef inline Delivery* delivery(Deliveries deliveries, Py_ssize_t index) noexcept:

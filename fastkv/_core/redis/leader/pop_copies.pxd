@@ -4,6 +4,7 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.workspace cimport Workspace
 from fastkv._core.state.changes.history cimport HistoryPosition
@@ -51,5 +52,5 @@ cdef class PopCopies:
     cdef bint finish_request(self) except -1
     cdef int rollback_request(self) except -1
     cdef int finish_entry(self) except -1
-    # Execute one of COPY_COMMANDS, as `Context.run` does.
-    cdef bint run(self, list arguments) except -1
+    # Execute a command as `Context.run` does, if it is RELEASE, RETURN, CANCEL or RECOVER. Return whether it is.
+    cdef bint try_run(self, Arguments arguments) except -1

@@ -7,8 +7,8 @@ RELEASE: bytes
 RETURN: bytes
 CANCEL: bytes
 RECOVER: bytes
-COPY_COMMANDS: tuple[bytes, ...]
 TICKET_SET: Struct
+MAX_TICKET_BYTES: int
 
 @final
 class PopCopies:

@@ -6,10 +6,10 @@ one of these internal commands (`node/redis/pop_recovery.py`). They are not in t
     RELEASE holder tickets      deletes their copies
     RETURN holder tickets       puts the elements back, the newest first
     CANCEL holder tickets       likewise, and refuses their requests from now on
-    RECOVER holder              puts back all elements of a holder that is gone
+    RECOVER holder ""           puts back all elements of a holder that is gone
 
-All are idempotent. Each does a limited amount of work, and replies with the number of returned elements, and with 1 if
-it must be sent again. `tickets` is a sequence of `u64 group | u64 mask`.
+All are idempotent. The last three do a limited amount of work, and reply with the number of returned elements, and with
+1 if they must be sent again. `tickets` is a sequence of `u64 group | u64 mask`.
 
 Consecutive tickets form a *group*, whose copies (`helpers/pops.pxd`) share one private record. So a batch of pops
 usually costs one write. The keys start with `j`, the holder, and the group as a big-endian number:
@@ -60,14 +60,16 @@ from fastkv._core.state.views.read_view import decode_items
 
 log = logging.getLogger(__name__)
 
-COPY_COMMANDS = b"pops:release", b"pops:return", b"pops:cancel", b"pops:recover"
-RELEASE, RETURN, CANCEL, RECOVER = COPY_COMMANDS
+RELEASE, RETURN, CANCEL, RECOVER = b"pops:release", b"pops:return", b"pops:cancel", b"pops:recover"
 TICKET_SET = struct.Struct("<QQ")
+MAX_TICKET_BYTES = 16 * TICKET_SET.size
+"""For one command, which may have to rewrite a record for each set."""
 
 cdef enum:
     HOLDER_KEY_BYTES = PRIVATE_PREFIX_BYTES + 8
     GROUP_KEY_BYTES = HOLDER_KEY_BYTES + 8
     REFUSALS = 0xFF
+    SET_BYTES = 16
     SHORT_BYTES = 2048              # of one ticket's copies; this bounds a group's record, which may be rewritten
     RETURN_STRINGS = 20_000         # that one request puts back
     RETURN_SHARE = 32               # and the fraction of an entry's limit, but at least one element
@@ -76,7 +78,7 @@ cdef enum:
     MIN_LISTED = 4096
     SCAN_KEYS = 1024
 
-cdef bytes FIRST_KEY = b"\xff\xffj", KEYS_END = b"\xff\xffk"
+cdef bytes FIRST_KEY = b"\xff\xffj", KEYS_END = b"\xff\xffk", RELEASE_NAME = RELEASE
 cdef tuple UNDO_COMMANDS = (b"lpush", b"rpush", b"sadd", b"zadd")
 cdef tuple UNDO_TYPES = (KeyType.TYPE_LIST, KeyType.TYPE_LIST, KeyType.TYPE_SET, KeyType.TYPE_SORTED_SET)
 
@@ -241,26 +243,22 @@ cdef class PopCopies:
             prune_index(self)
         return 0
 
-    cdef bint run(self, list arguments) except -1:
-        cdef bytes name = arguments[0]
-        cdef uint64_t holder = int.from_bytes(arguments[1], "little"), group, mask
-        cdef Returner returner = Returner.__new__(Returner)
-        cdef bint is_complete = True
-        returner.copies, returner.limit_bytes = self, self.context.reply.limit_bytes // RETURN_SHARE
+    cdef bint try_run(self, Arguments arguments) except -1:
+        cdef Key name = arguments.at(0)
+        cdef bint is_release = are_equal(name, borrow(RELEASE_NAME))
+        if not is_release and key_bytes(name) not in (RETURN, CANCEL, RECOVER):
+            return False
+        if arguments.count != 3 or arguments.at(1).nbytes != 8 or arguments.at(2).nbytes % SET_BYTES:
+            raise Abort(b"ERR invalid arguments of an internal command", Status.INVALID_REQUEST)
+        cdef uint64_t holder = load_u64(arguments.at(1).at)
+        cdef Key sets = arguments.at(2)
+        cdef Py_ssize_t at
         close_group(self)
-        if name == RECOVER:
-            is_complete = recover(self, returner, holder)
-        elif name == RELEASE:
-            for group, mask in TICKET_SET.iter_unpack(arguments[2]):
-                release(self, group_key(holder, group), mask)
-        else:
-            for group, mask in sorted(TICKET_SET.iter_unpack(arguments[2]), reverse=True):
-                if name == CANCEL:
-                    refuse(self, group_key(holder, group), mask)
-                is_complete = is_complete and returner.return_group(group_key(holder, group), mask)
-        self.context.reply.array(2)
-        self.context.reply.integer(returner.count)
-        self.context.reply.integer(not is_complete)
+        if not is_release:
+            return give_back(self, key_bytes(name), holder, key_bytes(sets))
+        for at in range(0, sets.nbytes, SET_BYTES):
+            release(self, group_key(holder, load_u64(sets.at + at)), load_u64(sets.at + at + 8))
+        self.context.reply.integer(0)
         return True
 
 
@@ -488,6 +486,22 @@ cdef int drop_copies_from(PopCopies self, bytes key, uint64_t revision) except -
 
 
 # -- returning ---------------------------------------------------------------------------------------------------------
+
+cdef bint give_back(PopCopies self, bytes name, uint64_t holder, bytes sets) except -1:
+    """Execute RETURN, CANCEL or RECOVER."""
+    cdef Returner returner = Returner.__new__(Returner)
+    cdef uint64_t group, mask
+    returner.copies, returner.limit_bytes = self, self.context.reply.limit_bytes // RETURN_SHARE
+    cdef bint is_complete = name != RECOVER or recover(self, returner, holder)
+    for group, mask in sorted(TICKET_SET.iter_unpack(sets), reverse=True):
+        if name == CANCEL:
+            refuse(self, group_key(holder, group), mask)
+        is_complete = is_complete and returner.return_group(group_key(holder, group), mask)
+    self.context.reply.array(2)
+    self.context.reply.integer(returner.count)
+    self.context.reply.integer(not is_complete)
+    return True
+
 
 cdef bint recover(PopCopies self, Returner returner, uint64_t holder) except -1:
     """Return a holder's newest elements. Return whether that were all."""

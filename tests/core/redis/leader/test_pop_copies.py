@@ -26,8 +26,8 @@ def settle(engine: LocalEngine, name: bytes, *numbers: int, holder: int = NODE) 
     """Repeat an internal command until it is complete, and return the number of returned elements."""
     total, more = 0, 1
     while more:
-        count, more = map(int, engine(*command(name, *numbers, holder=holder)).split(b":")[1:])
-        total += count
+        count, *rest = map(int, engine(*command(name, *numbers, holder=holder)).split(b":")[1:])
+        total, more = total + count, any(rest)
     return total
 
 
