@@ -194,7 +194,7 @@ class ShardForwarder:
         return self._client_tls
 
     def _open(self, key: _RouteKey, tls: ClientTls | None) -> _Route:
-        shard, _, credentials = key
+        shard, user, credentials = key
         while not self._take_place():
             if not self._idle:
                 raise Overloaded(
@@ -208,7 +208,7 @@ class ShardForwarder:
             cluster=shard,
             credentials=credentials,
             tls=tls,
-            trusted_network=self._config.security.insecure,
+            trusted_network=self._config.security.insecure or user is None,     # without a user, there is no secret
         )
         route = self._routes[key] = _Route(Cluster([], settings))
         return route

@@ -10,13 +10,20 @@ from contextlib import contextmanager
 import pytest
 
 import fastkv
+from fastkv._core.frontend.acl import Grants
 from fastkv.client.addresses import Address
 from fastkv.client.plaintext import TlsRequired
+from fastkv.codec import Opcode, Status
 from fastkv.config import load_config
 from fastkv.errors import FastKVError, Unauthenticated
 from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.loadgen import runner
+from fastkv.model.shard_map import Endpoints, Shard
+from fastkv.server.shard_forwarder import ShardForwarder
 from fastkv.server.shard_link import ShardLink
+from fastkv.service.cross_shard.access import Frame
+from fastkv.service.cross_shard.identity import Identity
+from fastkv.service.principal import Caller
 from fastkv.wire.shards import Ask
 from tests.framework.clients import ADMIN
 from tests.framework.security import running_secure_cluster
@@ -142,3 +149,24 @@ def test_a_node_sends_its_password_to_another_shard_only_if_it_is_insecure(tmp_p
         else:
             with pytest.raises(Unauthenticated, match=r"security\.insecure"):
                 asyncio.run(ask(link))
+
+
+@pytest.mark.parametrize(("insecure", "is_user"), [(False, True), (True, True), (False, False)])
+def test_a_node_forwards_a_users_token_only_if_it_is_insecure(tmp_path, insecure, is_user):
+    (tmp_path / "node.yaml").write_text(f"security: {{insecure: {insecure}}}\n")
+    identity = Identity(Caller("job", Grants("job")), b"Bearer job.secret") if is_user else Identity(Caller(), b"")
+
+    async def forward(shard):
+        forwarder = ShardForwarder(load_config(tmp_path / "node.yaml", {}, {}), None, lambda: None)
+        try:
+            return await forwarder.request(identity, shard, Frame(Opcode.STATUS, b""))
+        finally:
+            await forwarder.close()
+
+    with running_secure_cluster(tmp_path, 1, tls=False, auth=False, settings=EXPOSED) as cluster:
+        shard = Shard(cluster.name, nodes=(Endpoints("node-1", f"{REMOTE}:{cluster.leader().raft_port}", "", ""),))
+        if insecure or not is_user:
+            assert asyncio.run(forward(shard))[0] == Status.OK
+        else:
+            with pytest.raises(Unauthenticated, match=r"security\.insecure"):
+                asyncio.run(forward(shard))
