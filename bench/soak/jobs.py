@@ -1,5 +1,8 @@
 """The accounts of one job queue, which show whether a job was lost or delivered twice."""
 
+REPEATS_PER_UNKNOWN_POP = 5
+"""Pop recovery returns the latest jobs of a consumer whose node is killed."""
+
 
 class JobLedger:
     """The jobs that may be in a queue. It forgets delivered jobs, so that its size is bounded."""
@@ -8,7 +11,9 @@ class JobLedger:
         self.unknown_pops = 0
         self._waiting: set[int] = set()
         self._uncertain: set[int] = set()
+        self._refused: set[int] = set()
         self._unexpected: list[int] = []
+        self._repeated: list[int] = []
 
     def submit(self, job: int) -> None:
         """Record a job before it is pushed, because its delivery may precede the acknowledgement."""
@@ -20,13 +25,17 @@ class JobLedger:
             self._waiting.remove(job)
             if outcome_unknown:
                 self._uncertain.add(job)
+            else:
+                self._refused.add(job)
         elif not outcome_unknown:
             self._unexpected.append(job)
 
     def deliver(self, job: int) -> None:
         """Record that a consumer received a job."""
-        if job not in self._waiting and job not in self._uncertain:
+        if job in self._refused:
             self._unexpected.append(job)
+        elif job not in self._waiting and job not in self._uncertain:
+            self._repeated.append(job)
         self._waiting.discard(job)
         self._uncertain.discard(job)
 
@@ -39,5 +48,7 @@ class JobLedger:
                 f"outcome: {sorted(self._waiting)[:10]}"
             )
         if self._unexpected:
-            faults.append(f"jobs were delivered twice, or after their push was refused: {self._unexpected[:10]}")
+            faults.append(f"jobs were delivered although their push was refused: {self._unexpected[:10]}")
+        if len(self._repeated) > REPEATS_PER_UNKNOWN_POP * self.unknown_pops:
+            faults.append(f"{len(self._repeated)} jobs were delivered twice: {self._repeated[:10]}")
         return faults

@@ -101,3 +101,11 @@ def test_the_cpu_time_of_every_command_is_measured(tmp_path: Path) -> None:
 def test_the_latency_of_every_write_is_measured(tmp_path: Path) -> None:
     _, results = run("redis_latency", tmp_path, "--rounds=1", "--clients=2", "--writes=3", "--delay-ms=1")
     assert [len(each) for each in results["times"].values()] == [6] * 4
+
+
+@pytest.mark.long
+@pytest.mark.needs("redis-server")
+def test_pop_recovery_is_compared_for_each_depth(tmp_path: Path) -> None:
+    output, results = run("pop_recovery", tmp_path, "--rounds=1", "--count=500", "--commands=rpop,zpopmin")
+    assert output.count("| RPOP |") == output.count("| ZPOPMIN |") == 2
+    assert set(results["rpop x 16"]) == {"with", "without"}

@@ -90,7 +90,10 @@ def test_repeated_and_refused_jobs_are_faults() -> None:
     for job in (0, 1, 1, 2):
         ledger.deliver(job)
     ledger.fail(2, outcome_unknown=False)
-    assert ledger.find_faults() == ["jobs were delivered twice, or after their push was refused: [0, 1, 2]"]
+    refused = "jobs were delivered although their push was refused: [0, 2]"
+    assert ledger.find_faults() == [refused, "1 jobs were delivered twice: [1]"]
+    ledger.unknown_pops = 1
+    assert ledger.find_faults() == [refused]
 
 
 def test_holes_take_no_disk_space(tmp_path: Path) -> None:
