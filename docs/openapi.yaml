@@ -6,7 +6,7 @@ info:
   summary: A replicated, strongly consistent key-value store.
   description: >-
     Every node accepts every request; a follower forwards writes to the leader. Every GET route also supports HEAD.
-    Unknown parameters, fields and conditions are rejected, never ignored.
+    Unknown parameters, fields and conditions are rejected, never ignored. So are the empty parameters of a write.
   version: "1"
   license: {name: Apache License 2.0, identifier: Apache-2.0}
 servers:
@@ -381,9 +381,9 @@ paths:
       summary: Delete a part of the keys that have a prefix or match a pattern
       parameters:
         - $ref: "#/components/parameters/Db"
-        - {name: prefix, in: query, description: Required unless there is match, schema: {type: string}}
+        - {name: prefix, in: query, description: Required unless there is match, schema: {type: string, minLength: 1}}
         - {name: numbered, in: query, description: Only keys with a digit after the prefix, schema: {type: boolean}}
-        - {name: match, in: query, description: A Redis pattern for the whole key, schema: {type: string}}
+        - {name: match, in: query, description: A Redis pattern for the whole key, schema: {type: string, minLength: 1}}
         - {name: type, in: query, schema: {enum: [string, list, hash, set, zset, stream, json]}}
         - {name: start, in: query, description: The previous part's next, schema: {type: string}}
         - $ref: "#/components/parameters/Shard"
@@ -628,7 +628,10 @@ paths:
         - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/Redirect"
         - {name: prefix, in: query, description: Watch keys with this prefix, schema: {type: string}}
-        - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 65000}}
+        - name: key
+          in: query
+          description: Watch a single key; excludes prefix
+          schema: {type: string, minLength: 1, maxLength: 65000}
         - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
         - name: from
@@ -1354,7 +1357,7 @@ components:
       name: shard
       in: query
       description: Execute the request on this shard, instead of that of the node
-      schema: {type: string}
+      schema: {type: string, minLength: 1}
     MemberId:
       name: id
       in: path

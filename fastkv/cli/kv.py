@@ -200,7 +200,7 @@ def delete(
     """Delete KEY. Exit status 3 if the key is not found.
 
     With --prefix or --all, prints the number of deleted keys. They are deleted atomically, or in batches if they
-    exceed the limits of one request. An empty PREFIX acts like --all, with a warning.
+    exceed the limits of one request.
 
     \b
     Example:
@@ -210,7 +210,7 @@ def delete(
     if (key is not None) + (prefix is not None) + every_key != 1 or (key is None and (if_revision is not None or prev)):
         raise click.UsageError("pass exactly one of KEY, --prefix and --all; --if-revision and --prev require KEY")
     if prefix == "":
-        click.echo("warning: an empty --prefix matches every key; use --all if that is intended", err=True)
+        raise click.UsageError("--prefix is empty, and would match every key; use --all if that is intended")
     if key is None:
         bounds = argument_bytes(prefix or "")
         _delete_prefix(bounds, confirmed=yes, endpoints=endpoints, timeout_s=timeout_s, as_json=as_json)
@@ -388,7 +388,7 @@ def _delete_prefix(prefix: bytes, *, confirmed: bool, endpoints: str, timeout_s:
     """Delete the keys with `prefix` and print the count. On a terminal, prompt first unless `confirmed`."""
     prompt = sys.stdin.isatty() and not confirmed
     if not prefix and not confirmed and not prompt:
-        raise click.UsageError("this would delete every key; if that is intended, use --all and add --yes")
+        raise click.UsageError("this would delete every key; if that is intended, add --yes")
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         if prompt:
             count = sum(1 for _ in kv.scan(prefix, keys_only=True))

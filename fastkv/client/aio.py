@@ -45,10 +45,10 @@ from fastkv.client.tls import ClientCert, ClientTls, TlsOption, create_client_tl
 from fastkv.client.transaction import (
     AsyncTransaction,
     Transaction,
+    check_deleted_prefix,
     encode_increment,
     lease_field,
     prefix_range,
-    warn_if_empty,
 )
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch, watch_request
@@ -236,7 +236,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             PreconditionFailed: `if_revision` did not match. The exception's `revision` is the key's current revision.
             ValueTooLarge: The value exceeds the cluster's limit.
             LeaseNotFound: The lease does not exist or has expired.
-            ValueError: `ttl` or `if_revision` is out of range, or both `ttl` and `lease` are given.
+            ValueError: `ttl`, `lease` or `if_revision` is out of range, or both `ttl` and `lease` are given.
 
         Example:
             revision = await kv.put("config", "v1", if_revision=0)
@@ -368,8 +368,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         deletes deletes each key separately. With shards, it covers all of them, each at a revision of its own.
 
         Args:
-            prefix: The key prefix. An empty prefix deletes every key and issues a UserWarning; use `delete_all` to
-                avoid the warning.
+            prefix: The key prefix.
             timeout: The time limit for the whole call, in seconds.
 
         Returns:
@@ -377,12 +376,12 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
 
         Raises:
             PartlyDone: Only some keys were deleted. Call again to delete the rest.
+            ValueError: `prefix` is empty. `delete_all` deletes every key.
 
         Example:
             count = await kv.delete_prefix("sessions/")
         """
-        warn_if_empty(prefix)
-        return await self._delete_prefix(prefix, timeout)
+        return await self._delete_prefix(check_deleted_prefix(prefix), timeout)
 
     async def delete_all(self, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
         """Delete every key, with the same atomicity as `delete_prefix`.

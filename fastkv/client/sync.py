@@ -22,7 +22,7 @@ from fastkv.client.recipes.blocking import BlockingRecipesMixin
 from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
 from fastkv.client.signatures import init_signature_from, signature_from
 from fastkv.client.sync_wrappers import SyncLease, SyncScan, SyncTransaction, SyncWatch
-from fastkv.client.transaction import Transaction, warn_if_empty
+from fastkv.client.transaction import Transaction
 from fastkv.wire.client import LOG_ENTRIES
 from fastkv.wire.watches import Leases
 
@@ -172,8 +172,6 @@ class Client(BlockingRecipesMixin):
         Example:
             count = kv.delete_prefix("sessions/")
         """
-        if warn_if_empty(prefix):       # in this thread, so that the warning names the caller's line
-            return self.delete_all(timeout=timeout)
         return self._thread.call(lambda: self._client.delete_prefix(prefix, timeout=timeout))
 
     def delete_all(self, *, timeout: float | None = None) -> int:

@@ -1,6 +1,5 @@
 """Transactions: conditions, steps and their results."""
 
-import warnings
 from collections.abc import Callable, Coroutine, Generator
 from operator import index
 from types import TracebackType
@@ -32,12 +31,16 @@ _RELATIONS: dict[str, Relation] = {
 
 
 def lease_field(ttl: Duration | None, lease: SupportsIndex | None) -> int | None:
-    """Return a write's lease field, or None for no expiry. Raises ValueError if both `ttl` and `lease` are given."""
+    """Return a write's lease field, or None for no expiry. Raises ValueError if the arguments are invalid."""
     if ttl is not None and lease is not None:
         raise ValueError("specify either ttl or lease, not both")
     if ttl is not None:
         return TTL_FLAG | ttl_to_ms(ttl)
-    return None if lease is None else lease_id(lease) or None
+    if lease is None:
+        return None
+    if not (number := lease_id(lease)):
+        raise ValueError("invalid lease ID 0: pass the ID of a lease, or None for a key that never expires")
+    return number
 
 
 def lease_id(lease: SupportsIndex) -> int:
@@ -161,8 +164,7 @@ class Steps:
         """Add a step that deletes all keys with a prefix.
 
         Args:
-            prefix: The key prefix. An empty prefix deletes every key and issues a UserWarning; use `delete_all` to
-                avoid the warning.
+            prefix: The key prefix.
 
         Returns:
             The deferred number of keys deleted.
@@ -170,14 +172,16 @@ class Steps:
         Example:
             count = t.delete_prefix("cart:")
         """
-        warn_if_empty(prefix)
-        return self._delete_prefix(prefix)
+        return self._delete_prefix(check_deleted_prefix(prefix))
 
     def delete_all(self) -> Deferred[int]:
         """Add a step that deletes every key.
 
         Returns:
             The deferred number of keys deleted.
+
+        Raises:
+            ValueError: `prefix` is empty. `delete_all` deletes every key.
 
         Example:
             count = t.delete_all()
@@ -503,14 +507,11 @@ def prefix_range(prefix: Text) -> tuple[bytes, bytes]:
     return first or b"\0", prefix_end(first)
 
 
-def warn_if_empty(prefix: Text) -> bool:
-    """Warn the caller of `delete_prefix` about an empty prefix, which is often an unset variable. Return True if so."""
-    if text_bytes(prefix, "a prefix"):
-        return False
-    # Not a DeprecationWarning, which Python hides by default.
-    message = "delete_prefix() with an empty prefix deletes every key; call delete_all() if that is intended"
-    warnings.warn(message, UserWarning, stacklevel=3)
-    return True
+def check_deleted_prefix(prefix: Text) -> Text:
+    """Return the argument of `delete_prefix`. Raises ValueError if it is empty, as an unset variable often is."""
+    if not text_bytes(prefix, "a prefix"):
+        raise ValueError("the prefix is empty, and would match every key: call delete_all() if that is intended")
+    return prefix
 
 
 def encode_increment(by: int) -> bytes:

@@ -1,4 +1,4 @@
-"""Deleting every key: an empty prefix warns, and `delete_all` and `del --all` do not."""
+"""Deleting every key: only `delete_all` and `del --all` do so, and an empty prefix is refused."""
 
 from collections.abc import Callable, Iterator
 
@@ -6,8 +6,6 @@ import pytest
 
 import fastkv
 from tests.cli.in_process import run
-
-pytestmark = pytest.mark.filterwarnings("error:delete_prefix")
 
 
 @pytest.fixture
@@ -31,33 +29,29 @@ def in_transaction(kv: fastkv.Client, step: Callable[[fastkv.Transaction], objec
 @pytest.mark.parametrize(
     "delete", [lambda kv: kv.delete_prefix(""), lambda kv: in_transaction(kv, lambda t: t.delete_prefix(b""))]
 )
-def test_an_empty_prefix_warns_first_and_still_deletes(kv: fastkv.Client, delete: Callable[..., int]) -> None:
-    with pytest.raises(UserWarning):
+def test_an_empty_prefix_is_refused(kv: fastkv.Client, delete: Callable[..., int]) -> None:
+    with pytest.raises(ValueError, match=r"call delete_all\(\)"):
         delete(kv)
-    with pytest.warns(UserWarning, match=r"call delete_all\(\)") as caught:
-        assert delete(kv) == 2
-    assert [warning.filename for warning in caught] == [__file__]
+    assert len(list(kv.scan())) == 2
 
 
 @pytest.mark.parametrize(
     "delete", [lambda kv: kv.delete_all(), lambda kv: in_transaction(kv, lambda t: t.delete_all())]
 )
-def test_delete_all_does_not_warn(kv: fastkv.Client, delete: Callable[..., int]) -> None:
+def test_delete_all_deletes_every_key(kv: fastkv.Client, delete: Callable[..., int]) -> None:
     assert (delete(kv), list(kv.scan())) == (2, [])
 
 
 async def test_the_async_client_does_the_same(kv: fastkv.Client, endpoint: str) -> None:
     async with fastkv.AsyncClient(endpoint) as client:
+        with pytest.raises(ValueError, match="delete_all"):
+            await client.delete_prefix("")
         assert await client.delete_all() == 2
-        await client.put("again", "1")
-        with pytest.warns(UserWarning, match="delete_all") as caught:
-            assert await client.delete_prefix("") == 1
-    assert [warning.filename for warning in caught if warning.category is UserWarning] == [__file__]
 
 
-@pytest.mark.parametrize(("which", "warns"), [(("--all",), False), (("--prefix", ""), True)])
-def test_the_command_needs_yes(kv: fastkv.Client, endpoint: str, which: tuple[str], warns: bool) -> None:
-    command = ("del", *which, "--endpoints", endpoint)
-    assert run(*command).exit_code == run(*command, "key", "--yes").exit_code == 2
-    result = run(*command, "--yes")
-    assert (result.stdout, "use --all" in result.stderr) == ("2 deleted\n", warns)
+def test_the_command_needs_all_and_yes(kv: fastkv.Client, endpoint: str) -> None:
+    command = ("del", "--endpoints", endpoint)
+    assert run(*command, "--all").exit_code == run(*command, "--all", "key", "--yes").exit_code == 2
+    refused = run(*command, "--prefix", "", "--yes")
+    assert (refused.exit_code, "use --all" in refused.stderr) == (2, True)
+    assert run(*command, "--all", "--yes").stdout == "2 deleted\n"

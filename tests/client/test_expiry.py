@@ -42,7 +42,9 @@ def test_an_item_reports_its_expiry(address: str) -> None:
             assert (own.lease, leased.ttl, leased.lease) == (0, None, lease.id)
             assert (none.ttl, none.lease) == (None, 0)
         kv.put("end/3", "w", lease=leased.lease)
-        kv.put("end/1", "w", lease=none.lease)              # 0: it stays
+        with pytest.raises(ValueError, match="invalid lease ID 0"):     # it would make the key permanent
+            kv.put("end/1", "w", lease=own.lease)
+        assert kv.get("end/1").ttl is not None
         assert [item.lease for item in kv.scan("end/")] == [0, lease.id, lease.id]
 
 

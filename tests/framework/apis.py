@@ -124,7 +124,7 @@ class Http(Api):
         return item and (b64decode(item["value_base64"]) if "value_base64" in item else item["value"].encode())
 
     def put(self, key, value, *, ttl_s=None):
-        self.send(f"PUT /kv/{quote(key)}?ttl={ttl_s or ''}", value)
+        self.send(f"PUT /kv/{quote(key)}" + (f"?ttl={ttl_s}" if ttl_s else ""), value)
 
     def delete(self, key):
         return bool(self.send(f"DELETE /kv/{quote(key)}"))

@@ -16,7 +16,7 @@ from fastkv.service.paged_deletion import Outcome, Tally, delete_keys
 
 def delete_part(context: Context, request: Request) -> None:
     """Handle `DELETE /tree`: respond with the number of deleted keys, and the start of the rest."""
-    params = Params(request.query, SEARCH_PARAMS)
+    params = Params(request.query, SEARCH_PARAMS, may_be_empty=("start",))
     if not params.text("prefix") and not params.text("match"):
         invalid("'prefix' or 'match' is required, because this would delete every key")
     if b"idempotency-key" in request.headers or b"if-match" in request.headers:

@@ -1,7 +1,7 @@
 """Parses the key in a request's path, the query parameters and the conditional headers.
 
 Validation is strict. Parameters make a write safe or a read exact, so none may be ignored: a misspelled, repeated or
-unsupported parameter is rejected.
+unsupported parameter is rejected. So is an empty one, which usually comes from a variable that is not set.
 """
 
 import hashlib
@@ -18,6 +18,8 @@ MAX_REVISION = 2**64 - 1
 MAX_LEASE = MAX_LEASE_ID
 MAX_TTL_S = 36600 * 24 * 3600
 MAX_IDEMPOTENCY_KEY_BYTES = 256
+MAY_BE_EMPTY = ("prefix", "start", "end", "match", "cursor", "limit", "reverse", "keys_only", "consistency", "after")
+"""The parameters that a read treats as absent if they are empty. No guarantee depends on them."""
 
 _HEX_DIGITS = "0123456789abcdefABCDEF"
 _BYTE_OF = {f"{high}{low}".encode(): bytes([int(high + low, 16)]) for high in _HEX_DIGITS for low in _HEX_DIGITS}
@@ -77,11 +79,11 @@ def key_from_path(encoded: bytes) -> bytes:
 
 
 class Params:
-    """The query parameters of one request. Rejects a parameter that is repeated or not in `allowed`."""
+    """The query parameters of one request. Rejects one that is repeated, not in `allowed`, or wrongly empty."""
 
     __slots__ = ("_values",)
 
-    def __init__(self, query: bytes, allowed: tuple[str, ...]) -> None:
+    def __init__(self, query: bytes, allowed: tuple[str, ...], may_be_empty: tuple[str, ...] = MAY_BE_EMPTY) -> None:
         self._values: dict[str, bytes | None] = {}
         if not query:
             return
@@ -98,6 +100,8 @@ class Params:
                 invalid(f"unknown parameter {excerpt(name.encode())!r}; allowed: {_format_names(allowed)}")
             if name in self._values:
                 invalid(f"duplicate parameter '{name}'")
+            if equals and not value and name not in may_be_empty and name != "db":      # `db` has its own error code
+                invalid(f"'{name}' is empty, perhaps because a variable is not set; give it a value, or omit it")
             self._values[name] = value if equals else None
 
     def has(self, name: str) -> bool:
@@ -113,9 +117,9 @@ class Params:
 
     def integer(self, name: str, default: int, *, low: int, high: int) -> int:
         """Parse a decimal integer from `low` to `high`."""
-        text = self.text(name).strip()
-        if not text:
+        if not self.has(name):
             return default
+        text = self.text(name).strip()
         if not _DIGITS.fullmatch(text) or not low <= int(text) <= high:
             invalid(f"'{name}' must be an integer from {low} to {high}, not {excerpt(text)!r}")
         return int(text)
@@ -140,10 +144,7 @@ class Params:
         return parsed
 
     def db(self, databases: int) -> int:
-        """Parse `db=`, which must be below `databases`. The default is 0.
-
-        Unlike other parameters, it may not be empty: `?db=$UNSET` must not write to database 0.
-        """
+        """Parse `db=`, which must be below `databases`. The default is 0."""
         if "db" not in self._values:
             return 0
         text = self.text("db").strip()

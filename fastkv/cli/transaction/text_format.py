@@ -44,6 +44,7 @@ def read_lines(text: str) -> TransactionBuilder:
     """Parse a transaction. Raises RequestError with the number of the invalid line."""
     builder = TransactionBuilder()
     part = "then"
+    bare_if = 0     # the number of a line with an `if` that no condition has followed yet
     for number, line in enumerate(text.split("\n"), start=1):
         if line.lstrip().startswith("#"):
             continue
@@ -51,12 +52,16 @@ def read_lines(text: str) -> TransactionBuilder:
             words = list(_words(line))
             if words and words[0].bare and str(words[0]).removesuffix(":") in ("if", "then", "else"):
                 part = str(words.pop(0)).removesuffix(":")
+                bare_if = number if part == "if" else bare_if
             if words and part == "if":
                 _require(builder, words)
+                bare_if = 0
             elif words:
                 _add(builder.then if part == "then" else builder.otherwise, words)
         except (ValueError, FastKVError) as error:
             raise RequestError(f"line {number}: {error}") from None
+    if bare_if:
+        raise RequestError(f"line {bare_if}: `if` has no condition; add one, or remove it to write unconditionally")
     return builder
 
 
@@ -123,9 +128,13 @@ def _add(branch: Branch, words: list[Word]) -> None:
         if not word.bare or not word.text.startswith(b"--"):
             positional.append(word.text)
             continue
-        option, _, inline = str(word).partition("=")
+        option, equals, inline = str(word).partition("=")
         if option not in options:
             raise ValueError(f"{name} has no option {option}; quote it to pass it as a key or value")
+        if equals and verb.options[options[option]] is Kind.FLAG:
+            raise ValueError(f"{option} takes no value")
+        if equals and not inline:
+            raise ValueError(f"{option}= is empty; give it a value, or omit it")
         fields[options[option]] = _value(verb.options, options[option], inline, rest)
     if len(positional) > len(verb.positional):
         raise ValueError(f"{name} takes {' and '.join(verb.positional)}; quote an argument that contains spaces")

@@ -213,7 +213,6 @@ def test_a_write_that_times_out_has_an_unknown_outcome(api: HttpApi) -> None:
         ("?if_revision=0", "X: y", False),
         ("?if_revision=18446744073709551615", "X: y", False),
         ("?if_revision={}", "X: y", True),
-        ("?if_revision=", "X: y", True),
         ("", "If-None-Match: *", False),
         ("", 'If-Match: "{}"', True),
         ("", "If-Match: {}", True),
