@@ -142,7 +142,8 @@ def test_a_rotation_reaches_all_shards_and_their_backups(deployment):
     with binary_client(a.leader(), Login("web", "old")) as kv:
         assert kv.status()
         change(b, remove="password", name="web", password="old")
-        assert kv.delete_prefix("k:") == 0, "an open connection still reaches the other shard"
+        with pytest.raises((fastkv.PermissionDenied, fastkv.Unauthenticated)):
+            kv.delete_prefix("k:")
     for cluster in a, b:
         assert (can_log_in(cluster, "web", "old"), can_log_in(cluster, "web")) == (False, True)
 
