@@ -8,6 +8,7 @@ A Raft message that arrives alone has nothing to be batched with, so it takes a 
 (docs/adr/0102).
 """
 
+import sys
 from collections.abc import Callable
 from typing import Final
 
@@ -342,6 +343,14 @@ class Node:
     def confirm(self, serve: Callable[[], None], fail: Callable[[int], None]) -> None:
         """Call `serve` after a read round, or `fail` with a status. `serve` must not read keys."""
         self.parts.reads.confirm(serve, fail)
+
+    def fetch_commit_index(self, done: Callable[[int], None]) -> Callable[[], None]:
+        """Pass the leader's commit index to `done`; see `ReadPath.fetch_index`."""
+        return self.parts.reads.fetch_index(done)
+
+    def commit_index_bound(self) -> int:
+        """Return an upper bound of the commit index, as far as this node knows. Only a leader knows one."""
+        return sys.maxsize if self.raft.leader_state is None else self.raft.commit_index
 
     def add_admin_handler(self, name: str, handler: Callable[[Request, AdminCallback], object]) -> None:
         """Let `handler` execute the admin requests of this name on the leader."""

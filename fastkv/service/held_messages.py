@@ -84,10 +84,14 @@ class HeldMessages:
         """Deliver a message from the log after the held messages, but before the early ones, which wait for the log."""
         self._insert(self._before_early, _Held(_Kind.IN_LINE, deliver, nbytes))
 
+    def call_when_delivered(self, done: Callable[[], object]) -> None:
+        """Call `done` after the messages that are held now, or immediately if the limits are reached."""
+        self._insert(len(self._held), _Held(_Kind.IN_LINE, done, 0))
+
     async def wait_until_delivered(self) -> None:
-        """Wait for the messages that are held now. Return immediately if the limits are reached."""
+        """Wait for `call_when_delivered`."""
         delivered = asyncio.Event()
-        self._insert(len(self._held), _Held(_Kind.IN_LINE, delivered.set, 0))
+        self.call_when_delivered(delivered.set)
         await delivered.wait()
 
     def _insert(self, position: int, item: _Held) -> None:

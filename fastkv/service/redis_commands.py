@@ -29,6 +29,7 @@ class RedisCommands:
         self._sink_of = sink_of
         self.activity = node.commands.engine.activity
         self.follow_changes = node.commands.follow_changes
+        self.fetch_commit_index, self.commit_index_bound = node.fetch_commit_index, node.commit_index_bound
         self.stats = node.outbox.stats
 
     @property
@@ -38,13 +39,13 @@ class RedisCommands:
 
     def connect_pubsub(
         self,
-        on_message: Callable[[bytes, bytes, bool], object],
+        on_message: Callable[[bytes, bytes, bool, int], object],
         count_subscribers: Callable[[bytes, bool], int],
         has_subscribers: Callable[[], bool],
     ) -> None:
         """Pass the messages that scripts publish to `on_message`. PUBLISH in a script returns `count_subscribers`.
 
-        The last argument of both is whether the channel is a shard channel.
+        The flag of both is whether the channel is a shard channel. `on_message` also gets the entry's index.
         A follower that polls the commit index for its watches also does so while `has_subscribers`.
         """
         self._node.commands.has_subscribers = has_subscribers

@@ -366,7 +366,7 @@ cdef class Table(Keyspace):
                     return self.apply_once(operation, &command, user, index, result)
                 return self.dispatch_command(operation, &command, user, index, result)
         elif kind == Kind.ENTRY_EFFECTS:
-            status = self.effects.apply(self, body, nbytes, &self.expired_count)
+            status = self.effects.apply(self, body, nbytes, index, &self.expired_count)
         elif kind == Kind.ENTRY_SESSION:
             status = parse_session(body, nbytes, &limit, &number)
             if status == Status.OK:

@@ -49,14 +49,16 @@ cdef inline uint64_t at_least(uint64_t revision) noexcept nogil:
 cdef class EffectsReader:
     cdef public bint collecting     # whether to fill the next two lists; their owner must empty them
     cdef public list outcomes       # the outcomes of each applied entry, as bytes
-    cdef public list messages       # (channel, message) of each EFFECT_PUBLISH
+    cdef public list messages       # (channel, message, whether it is sharded, log index) of each EFFECT_PUBLISH
     cdef public list footprints     # (revision, data) of each footprint; None unless a client tracks keys
     cdef StringEditor editor
     cdef WriteBuffer patched
     cdef WriteBuffer slots          # for each effect on a record: its slot in the active memtable, MISSING or NULL
 
     # Apply the body of an ENTRY_EFFECTS, and return a Status. Raises WouldBlock before it changes anything.
-    cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1
+    cdef int apply(
+        self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t index, uint64_t* expired_count,
+    ) except -1
     cdef int apply_effect(self, Keyspace keys, const Effect* effect, Slot* slot) except -1
 
 

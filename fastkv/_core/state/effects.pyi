@@ -10,7 +10,7 @@ class EffectKind(IntEnum):
 class EffectsReader:
     collecting: bool
     outcomes: list[bytes]
-    messages: list[tuple[bytes, bytes, bool]]
+    messages: list[tuple[bytes, bytes, bool, int]]
     footprints: list[tuple[int, bytes]] | None
 
 def decode_effects(body: bytes) -> list[tuple[EffectKind, bytes, int]]: ...

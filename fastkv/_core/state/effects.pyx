@@ -202,7 +202,9 @@ cdef class EffectsReader:
     def __cinit__(self):
         self.outcomes, self.messages, self.patched, self.slots = [], [], WriteBuffer(), WriteBuffer()
 
-    cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1:
+    cdef int apply(
+        self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t index, uint64_t* expired_count,
+    ) except -1:
         cdef Cursor cursor
         cdef Effect effect
         cdef HistoryPosition position
@@ -224,6 +226,9 @@ cdef class EffectsReader:
             if effect.kind == EFFECT_EXPIRE and not exists(keys, effect.key):
                 slot += 1           # a time entry in flight has deleted the key
                 continue
+            if effect.kind == EFFECT_PUBLISH and self.collecting:
+                self.messages.append(
+                    (key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len], effect.key_type != 0, index))
             position = keys.history.end()
             prefetch(cursor.at + PREFETCHED_BYTES)
             prefetch_slots(keys, slot, slots_end - slot)
@@ -249,9 +254,6 @@ cdef class EffectsReader:
         cdef KeyState old
         cdef Change change
         cdef bint private = is_private(effect.key.at, effect.key.nbytes)
-        if effect.kind == EFFECT_PUBLISH and self.collecting:
-            self.messages.append(
-                (key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len], effect.key_type != 0))
         if effect.kind == EFFECT_EVENT and private and self.footprints is not None:
             self.footprints.append((keys.revision, (<const char*>effect.data)[:effect.data_len]))
         if effect.kind >= EFFECT_EVENT:

@@ -83,7 +83,7 @@ class ClientRegistry:
         """Held by ACL SETUSER and DELUSER, which would otherwise make each other start again."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
         self.scripts, self.backups = ScriptSharing(service), backups
-        service.on_published = self.channels.deliver_local
+        service.on_published = self.channels.deliver_received
         self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor)
         self.stats = CommandStats(service.commands.stats)
         for slow in (service.commands.activity.slow, self.stats.sessions.slow):

@@ -83,8 +83,8 @@ class CommandPath:
         self._clock = clock
         self.ingress = ingress
         self.engine = ingress.engine
-        self.on_message: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
-        """Receives the channel and the message of each PUBLISH by a script, and whether it was SPUBLISH."""
+        self.on_message: Callable[[bytes, bytes, bool, int], object] = lambda channel, message, sharded, index: None
+        """Receives the channel and the message of each PUBLISH by a script, whether it was SPUBLISH, and its index."""
         self.relay: Callable[[bytes, bytes], object] = lambda channel, message: None
         """Receives each PUBLISH by a script that this node has executed, for the other shards."""
         self.on_entries_skipped: Callable[[], object] = lambda: None
@@ -400,8 +400,8 @@ class CommandPath:
             self._leader.applied(applied)
             if self._active or self._blocked:
                 self._deliver(applied)
-        for channel, message, sharded in messages:
-            self.on_message(channel, message, sharded)
+        for channel, message, sharded, index in messages:
+            self.on_message(channel, message, sharded, index)
             if not sharded and self._raft.leader_state is not None and self._applied_term == self._raft.term:
                 self.relay(channel, message)
         if self._machine.applied_term != self._applied_term:

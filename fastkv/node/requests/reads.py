@@ -74,6 +74,8 @@ class ReadPath:
         self._last_context = raft.rng.getrandbits(62)
         self._confirmed: list[tuple[int, ReadBatch, int, int]] = []
         """(read index, batch, deadline, ticket of the awaited disk read or 0) for each confirmed batch."""
+        self._index_requests: dict[int, Callable[[int], None]] = {}
+        """The callbacks of `fetch_index`, by context."""
         self._polled_index = self._polls = 0
         self._postponed: dict[int, ReadBatch] = {}
         """The confirmed reads that wait for memory, by their deadline."""
@@ -124,6 +126,18 @@ class ReadPath:
         else:
             self._ingress.add_read_task(serve, fail)
 
+    def fetch_index(self, done: Callable[[int], None]) -> Callable[[], None]:
+        """Request a read index now, even if a request is in flight, and pass it to `done` later, without applying it.
+
+        If that fails, or the returned function is called first, `done` gets this node's commit index instead.
+        """
+        self._last_context += 1
+        context = self._last_context
+        self._index_requests[context] = done
+        self._raft.read(context)
+        self._ingress.request_wake()
+        return lambda: self.failed(context)
+
     def start(self, now: int) -> None:
         """Request a read index for the reads that the lease does not serve. One request is in flight at a time."""
         if self._request is not None or (self._confirmations is None and not self._ingress.reads_waiting):
@@ -170,6 +184,8 @@ class ReadPath:
 
     def confirmed(self, context: int, index: int) -> None:
         """Record the read index for `context`. Ignore a reply to an old request."""
+        if self._index_requests and context in self._index_requests:
+            self._index_requests.pop(context)(index)
         request = self._request
         if request is not None and request.first_context <= context <= request.context:
             self._request = None
@@ -177,6 +193,8 @@ class ReadPath:
 
     def failed(self, context: int) -> None:
         """Mark an attempt as failed. The request is retried on a later tick, until its deadline."""
+        if context in self._index_requests:
+            self._index_requests.pop(context)(self._raft.commit_index)
         request = self._request
         if request is not None and request.context == context:
             request.refused = True

@@ -183,12 +183,15 @@ async def _subscribe(session: Session, names: Sequence[bytes], kind: Subscriptio
     if kind == SHARD_CHANNEL:
         async for chunk in in_chunks(names):
             check_slot(session, [names[0], *chunk])
+    start = session.clients.script_messages.starts.begin() if new else None
 
     def subscribe_each() -> Iterator[Reply]:
         for name in names:
             if name not in subscribed:
                 subscription = prepared.pop(name, None)
                 session.subscriber.subscribe(name, kind, subscription.activate() if subscription else None)
+                if start is not None:
+                    session.clients.channels.set_start(session.subscriber, name, kind, start)
                 # Notifications, invalidations and a sentinel's events arise on this node.
                 if not (subscription or name == tracker.CHANNEL or _is_for_events(session, name, kind)):
                     session.clients.channels.add_listener(session.subscriber)

@@ -48,6 +48,21 @@ class Subscriber(Protocol):
 Subscribers = dict[Subscriber, RedisConnection]
 
 
+class Start:
+    """Where the subscriptions of one command begin; see `subscription_starts`."""
+
+    def __init__(self, index: int) -> None:
+        self.index = index
+        """The scripts' messages up to this log entry are earlier."""
+        self.follows_held = True
+        """Whether this node still holds earlier messages from its peers."""
+        self.subscriptions: list[tuple[bytes, SubscriptionKind, Subscriber]] | None = []
+        """None once no earlier message is left."""
+
+
+Precedes = Callable[[Start], bool] | None
+
+
 class PubSubRegistry:
     """The channels and patterns that have subscribers on this node."""
 
@@ -63,6 +78,10 @@ class PubSubRegistry:
         self._scheduled = False
         self._listeners: OrderedDict[Subscriber, int] = OrderedDict()
         """The subscribers that depend on other nodes' messages, each with the time since which. Oldest first."""
+        self._starts: dict[tuple[bytes, SubscriptionKind], dict[Subscriber, Start]] = {}
+        """The subscriptions that an earlier message may still reach."""
+        self.starts_known: asyncio.Future[None] | None = None
+        """Done once the index of every start so far is final."""
 
     def add_listener(self, subscriber: Subscriber) -> None:
         """Close a subscriber's connection after any gap from now on."""
@@ -82,6 +101,28 @@ class PubSubRegistry:
             count += 1
         if count:
             log.warning("disconnecting %d Redis subscribers: %s", count, reason)
+
+    def set_start(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind, start: Start) -> None:
+        """Keep the messages from before `start` away from a subscription, until `forget`."""
+        if start.subscriptions is not None:
+            start.subscriptions.append((name, kind, subscriber))
+            self._starts.setdefault((name, kind), {})[subscriber] = start
+
+    def forget(self, start: Start) -> None:
+        """Undo `set_start`, once no earlier message is left."""
+        subscriptions, start.subscriptions = start.subscriptions or [], None
+        run_in_slices(self._forget(start, subscriptions))
+
+    def _forget(self, start: Start, subscriptions: list[tuple[bytes, SubscriptionKind, Subscriber]]) -> Iterator[None]:
+        for name, kind, subscriber in subscriptions:
+            starts = self._starts.get((name, kind), {})
+            if starts.get(subscriber) is start:     # it may have subscribed again
+                del starts[subscriber]
+                if not starts:
+                    del self._starts[name, kind]
+            yield
+        if not self._starts:
+            self._starts.clear()        # frees the table
 
     def subscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Add a subscription to a channel or a pattern."""
@@ -103,18 +144,36 @@ class PubSubRegistry:
                 self._index.remove(name)
         self.on_change(name, kind)
 
-    def deliver_local(self, channel: bytes, message: bytes, sharded: bool = False) -> int:
-        """Send a message to the subscribers on this node, and return their number."""
+    def deliver_received(self, channel: bytes, message: bytes, sharded: bool) -> None:
+        """Deliver a peer's message."""
+        self.deliver_local(channel, message, sharded, _precedes_held)
+
+    def deliver_logged(self, channel: bytes, message: bytes, sharded: bool, index: int) -> None:
+        """Deliver a script's message, from the log entry at `index`."""
+        self.deliver_local(channel, message, sharded, lambda start: index <= start.index)
+
+    def _subscribers(self, name: bytes, kind: SubscriptionKind, precedes: Precedes) -> Subscribers:
+        subscribers = self._by_kind[kind].get(name, {})
+        if precedes is not None and (starts := self._starts.get((name, kind))):
+            late = {subscriber for subscriber, start in starts.items() if precedes(start)}
+            if late:
+                return {each: connection for each, connection in subscribers.items() if each not in late}
+        return subscribers
+
+    def deliver_local(self, channel: bytes, message: bytes, sharded: bool = False, precedes: Precedes = None) -> int:
+        """Send a message to this node's subscribers, except those whose start it `precedes`. Return their number."""
+        precedes = precedes if self._starts else None
         if sharded:
-            subscribers = self._by_kind[SHARD_CHANNEL].get(channel, {})
+            subscribers = self._subscribers(channel, SHARD_CHANNEL, precedes)
             return self._deliver(subscribers, channel, (b"smessage", channel, message))
-        count = self._deliver(self._by_channel.get(channel, {}), channel, (b"message", channel, message))
+        subscribers = self._subscribers(channel, CHANNEL, precedes) if precedes else self._by_channel.get(channel, {})
+        count = self._deliver(subscribers, channel, (b"message", channel, message))
         if not self._by_pattern:
             return count
         patterns = self._index.candidates(channel)
         steps = steps_for_each(len(patterns))
         for pattern in patterns:
-            subscribers = self._by_pattern.get(pattern, {})
+            subscribers = self._subscribers(pattern, PATTERN, precedes)
             if is_match := match_within(pattern, channel, steps):
                 count += self._deliver(subscribers, channel, (b"pmessage", pattern, channel, message))
             elif is_match is None:
@@ -188,6 +247,10 @@ class PubSubRegistry:
     def names(self, kind: SubscriptionKind) -> list[bytes]:
         """Return the channels or patterns of one kind that have a subscriber."""
         return list(self._by_kind[kind])
+
+
+def _precedes_held(start: Start) -> bool:
+    return start.follows_held
 
 
 def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:

@@ -9,11 +9,10 @@ from functools import partial
 
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
+from fastkv.api.redis.messaging.subscription_starts import WAIT_S, SubscriptionStarts
 from fastkv.service.node_service import NodeService
 from fastkv.service.results import Failure
 
-WAIT_S = 1.0
-"""How long a subscription waits for the read round. Other messages need no leader, so it then proceeds."""
 RETRY_S = 0.05
 
 
@@ -22,6 +21,7 @@ class ScriptMessages:
 
     def __init__(self, service: NodeService, channels: PubSubRegistry, counts: SubscriberCounts) -> None:
         self._service, self._channels = service, channels
+        self.starts = SubscriptionStarts(service, channels)
         self._started = False
         self._caught_up = asyncio.Event()
         service.commands.connect_pubsub(self._deliver, counts.receiver_count, channels.has_subscribers)
@@ -51,9 +51,9 @@ class ScriptMessages:
 
         self._service.kv.confirm(done)
 
-    def _deliver(self, channel: bytes, message: bytes, sharded: bool) -> None:
+    def _deliver(self, channel: bytes, message: bytes, sharded: bool, index: int) -> None:
         if self._caught_up.is_set():
-            deliver = partial(self._channels.deliver_local, channel, message, sharded)
+            deliver = partial(self._channels.deliver_logged, channel, message, sharded, index)
             self._service.held_messages.add_applied(deliver, len(channel) + len(message))
         elif self._channels.receiver_count(channel, sharded):
             self._channels.close_listeners("this node cannot tell whether a script's message is new", 0)

@@ -86,7 +86,7 @@ class Subscriber:
                 self._registry.remove_listener(self)
 
     async def confirm(self, shared: asyncio.Future[list[None]], confirmation: Reply, *, ends_command: bool) -> Reply:
-        """Wait until the reachable nodes count the changed subscriptions, which `shared` reports.
+        """Wait until the changed subscriptions have their start, and `shared` reports that the peers count them.
 
         Return `confirmation`, followed by the messages that arrived meanwhile. The caller must send it immediately.
 
@@ -97,10 +97,12 @@ class Subscriber:
             confirmation = ReplySequence((EncodedReply(self._unconfirmed), confirmation))
         messages = self._unconfirmed = bytearray()
         woken = asyncio.Event()
-        shared.add_done_callback(lambda _: woken.set())
+        awaited = [each for each in (shared, self._registry.starts_known) if each is not None and not each.done()]
+        for each in awaited:
+            each.add_done_callback(lambda _: woken.set())
         self.connection.on_input = woken.set
         try:
-            while not shared.done():
+            while not all(each.done() for each in awaited):
                 if ends_command and (self.connection.next_command or b"").lower() in SUBSCRIPTION_COMMANDS:
                     output = encode(confirmation, self.connection.state.protocol)
                     if len(output) < MAX_UNCONFIRMED_BYTES:

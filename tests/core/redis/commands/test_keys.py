@@ -269,7 +269,7 @@ def test_a_message_is_published_only_if_its_transaction_commits():
     redis.engine.count_subscribers = lambda channel, sharded: len(channel)
     assert redis.multi("publish lost 1", ["set", "", 1]).startswith(b"-ERR key length")
     assert redis.multi("publish news 2", ["publish", b"c" * 5000, 3]) == [b":4\r\n", b":5000\r\n"]
-    assert redis.table.effects.messages == [(b"news", b"2", False), (b"c" * 5000, b"3", False)]
+    assert [each[:3] for each in redis.table.effects.messages] == [(b"news", b"2", False), (b"c" * 5000, b"3", False)]
 
 
 def test_time_and_watch_report_the_cluster_time_and_revision():
