@@ -33,7 +33,7 @@ class NodeReporter:
             login_problem = str(error)
         origin = await asyncio.to_thread(read_origin, self._config.data_dir)
         status = self._node.status()
-        revision = status.revision - self._node.machine.revision_clock
+        revision = status.revision - status.membership.revision_clock
         problems = [status.alarm, status.store_away, status.disk_problem]
         if self._node.machine.table.shard.position:
             problems.append(self._node.shard.limits_problem)
