@@ -418,11 +418,16 @@ def _replay(plan: RestorePlan, store: Path, segments: Iterator[Segment], last: i
 
 
 def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: RestoreTarget) -> ArchivedLog:
-    """Return the run that continues the backup the furthest. Raises BadArchive if there is none."""
+    """Return the run that continues the backup the furthest.
+
+    Raises BadArchive if there is none, or if the target may be in a later run that it does not reach.
+    """
     runs = find_runs(directory)
     if not runs:
         raise BadArchive(f"{directory} is not a log archive")
+    lineage = Lineage.of(backup.cluster, meta.membership)
     found: list[ArchivedLog] = []
+    later: list[ArchivedLog] = []
     problems: list[str] = []
     for run in runs:
         try:
@@ -436,7 +441,9 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
             problems.append(
                 f"{run} has entries {archive.first} to {archive.last}, but the backup ends at {backup.index}"
             )
-        elif not archive.is_log_of(Lineage.of(backup.cluster, meta.membership)):
+            if backup.index < archive.first <= archive.last and archive.is_log_of(lineage):
+                later.append(archive)
+        elif not archive.is_log_of(lineage):
             problems.append(f"{run} is from another cluster that is also named {backup.cluster!r}")
         elif epoch_of(archive.term_at(backup.index)) != epoch_of(meta.applied_term):
             problems.append(f"{run} and the backup are from different sides of a site's promotion")
@@ -444,12 +451,23 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
             found.append(archive)
     if not found:
         raise BadArchive("no archive continues from the end of the backup: " + "; ".join(problems))
-    newest = max(epoch_of(archive.term_at(archive.last)) for archive in found)
-    found = [archive for archive in found if epoch_of(archive.term_at(archive.last)) == newest]     # no lost writes
+    chosen = furthest = max(found, key=_end_of)
     if target.time is not None:
+        found = [archive for archive in found if _end_of(archive)[0] == _end_of(furthest)[0]]       # no lost writes
         # A run in which the time is ambiguous is not skipped: the other nodes may have been down or behind.
-        return max(found, key=methodcaller("index_at", target.time))
-    return max(found, key=lambda archive: archive.last)
+        chosen = max(found, key=methodcaller("index_at", target.time))
+    is_open_ended = target == RestoreTarget() or (target.time and chosen.index_at(target.time) >= furthest.last)
+    if is_open_ended and (beyond := max([furthest, *later], key=_end_of)) is not furthest:
+        raise BadArchive(
+            f"no run continues the backup beyond entry {furthest.last}, but {beyond.path} has entries {beyond.first} "
+            f"to {beyond.last}: use a later backup, or pass --to-index {furthest.last} to do without the later writes"
+        )
+    return chosen
+
+
+def _end_of(archive: ArchivedLog) -> tuple[int, int]:
+    """Return the epoch and the index of a run's last entry. A promotion reuses the indexes of the entries it loses."""
+    return epoch_of(archive.term_at(archive.last)), archive.last
 
 
 def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> int:

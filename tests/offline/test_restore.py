@@ -1,5 +1,6 @@
 """Restoring one node: the resulting directory, and replay of the archived log."""
 
+import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -24,7 +25,7 @@ from tests.kv.restartable import RestartableState
 from tests.offline.configs import config_in
 from tests.storage.archived import Kept, archived, the_run
 from tests.storage.backups import save
-from tests.storage.logs import CLUSTER, NODE, write
+from tests.storage.logs import CLUSTER, NODE, fill, opened, write
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
 
@@ -241,6 +242,25 @@ def test_an_invalid_archive_run_does_not_block_another(old: Old, plan: RestorePl
     (run,) = find_runs(old.archive)
     (both / NODE / run.name).symlink_to(run)
     assert restored(replace(plan, archive=both)) == old.states[LAST]
+
+
+def test_a_restore_does_not_silently_end_at_a_gap(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
+    with opened(tmp_path / "wal") as wal:       # as if the node had run without its archive for a while
+        fill(wal, 2 * LAST)
+        wal.compact(2 * LAST - 10)
+        first = wal.first_index
+    with archived(tmp_path / "wal", tmp_path / "archive", keep_above=first) as kept:
+        kept.fill(1)
+    run = tmp_path / "archive" / NODE / "earlier"
+    shutil.copytree(the_run(old.archive), run)
+    (run / TIMES_FILE).write_text(f"100.000 40\n200.000 {LAST}\n")
+    plan = replace(plan, archive=tmp_path / "archive")
+    for target in (RestoreTarget(), RestoreTarget(time=300.0)):
+        with pytest.raises(BadArchive, match=f"has entries {first} to {2 * LAST + 1}: .* --to-index {LAST} "):
+            restore(replace(plan, target=target))
+        assert_nothing_left(plan)
+    for target, index in ((RestoreTarget(index=LAST), LAST), (RestoreTarget(time=150.0), 40)):
+        assert restored(replace(plan, config=config_in(tmp_path / str(index)), target=target)) == old.states[index]
 
 
 def test_session_results_survive_a_restore(old: Old, plan: RestorePlan) -> None:
