@@ -102,6 +102,10 @@ paths:
         - $ref: "#/components/parameters/Prev"
         - $ref: "#/components/parameters/Ttl"
         - $ref: "#/components/parameters/Lease"
+        - name: replace_type
+          in: query
+          description: Also replace a JSON document or a Redis collection; not with prev
+          schema: {type: boolean}
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200":
@@ -1398,7 +1402,7 @@ components:
     IdempotencyKey:
       name: Idempotency-Key
       in: header
-      description: A unique string for this write; retries with the same string are applied once
+      description: A unique string for this write; retries with the same string within an hour are applied once
       schema: {type: string, pattern: "^[!-~]{1,256}$"}
   requestBodies:
     Value:
@@ -1451,7 +1455,7 @@ components:
       description: A cross-origin request from a browser was rejected; nothing was done
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     WrongType:
-      description: The request needs the key's value, but the key is not a string; nothing was changed
+      description: The request reads or writes a string, but the key is not a string; nothing was changed
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     KeyNotFound:
       description: Key not found
@@ -1696,6 +1700,7 @@ components:
             - type: object
               properties:
                 prev: {type: boolean, description: Return the previous value}
+                replace_type: {type: boolean, description: Also replace a key of another type; not with prev}
         delete:
           allOf:
             - $ref: "#/components/schemas/KeyOrPrefix"

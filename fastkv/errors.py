@@ -126,7 +126,7 @@ class InvalidDatabase(RequestError):
 
 
 class WrongType(RequestError):
-    """The key holds a Redis collection, but the operation needs a string. Nothing was changed."""
+    """The key holds a JSON document or a Redis collection, but the operation needs a string. Nothing was changed."""
 
     code = "WRONG_TYPE"
 

@@ -78,4 +78,4 @@ def bench_load(measure: Measure, clients: Clients) -> None:
         keys.load(records)
         return keys
 
-    assert measure.fresh(load, IdempotencyKeys, operations=KEPT, rounds=3).count == KEPT
+    assert len(measure.fresh(load, IdempotencyKeys, operations=KEPT, rounds=3)) == KEPT

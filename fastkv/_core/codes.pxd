@@ -135,6 +135,7 @@ cpdef enum CommandFlag:
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08          # INCR: parse integers by Redis's rules. LEASE: see STRICT_APPLY_MIN_VERSION
+    REPLACE_TYPE = 0x08    # PUT, which has no STRICT: the key may have another type, and becomes a string
     KEEP_VALUE = 0x40      # PUT and GET_AND_SET: the key must exist, and keeps its value
     KEEP_LEASE = 0x80      # PUT and GET_AND_SET: the key must exist, and keeps its lease or deadline
     # Only a node sets these, in the log.
@@ -253,3 +254,5 @@ cpdef enum:
     SITES_MIN_VERSION = 11                # sites, RELAY, and lease IDs that follow the revision's block
     JSON_MIN_VERSION = 11                 # TYPE_JSON
     MANY_LEASES_MIN_VERSION = 11          # the number of leases follows `RequestLimits`
+    KEPT_TYPE_MIN_VERSION = 12            # a put changes a key's type only with CommandFlag.REPLACE_TYPE
+    KEY_RETENTION_MIN_VERSION = 12        # idempotency keys are kept for a time instead of by their number

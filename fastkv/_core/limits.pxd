@@ -25,6 +25,7 @@ cpdef enum Limit:                   # results in the log carry these numbers
     MESSAGE_SIZE = 15
     DISK_SPACE = 16
     LEASE_COUNT = 17
+    IDEMPOTENCY_MEMORY = 18
 
 
 cdef enum:
@@ -34,6 +35,7 @@ cdef enum:
     STORE_PAGE_BYTES = 4096
     MAX_DIRTY_BYTES = 512 << 20     # LMDB holds at most this much of a checkpoint in memory
     MIN_FREE_DIRTY_BYTES = 100 << 20
+    MIN_IDEMPOTENCY_BYTES = 16 << 20
     WORK_PER_MS = 1600 << 10        # work is counted in bytes copied or hashed
     KEY_WORK = 1024                 # visiting or deleting a key takes about as long as copying this many bytes
     REFUSAL_BYTES = 24              # the payload of a refused command: u64 Limit | u64 measured | u64 allowed
@@ -82,6 +84,8 @@ cdef inline int64_t allowed(const Limits* limits, Limit limit) noexcept nogil:
         return limits.entry_bytes
     if limit == Limit.LEASE_COUNT:
         return max(limits.memory_bytes // LEASE_BYTES, <int64_t>OLD_LEASES)
+    if limit == Limit.IDEMPOTENCY_MEMORY:
+        return max(limits.memory_bytes // 4, <int64_t>MIN_IDEMPOTENCY_BYTES)
     if limit == Limit.INTERMEDIATE_MEMORY:
         return limits.memory_bytes // 2
     return limits.memory_bytes // 4 if limit == Limit.REPLY_SIZE or limit == Limit.SCRIPT_MEMORY else 0

@@ -23,6 +23,7 @@ class Limit(IntEnum):
     MESSAGE_SIZE = 15
     DISK_SPACE = 16
     LEASE_COUNT = 17
+    IDEMPOTENCY_MEMORY = 18
 
 class RequestLimits(NamedTuple):
     memory_bytes: int = ...

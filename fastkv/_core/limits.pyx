@@ -35,6 +35,9 @@ cdef dict TEXTS = {
     Limit.LEASE_COUNT: (
         "too many leases: the cluster would have {:,}", "a hundredth of limits.request_memory_bytes",
         "revoke some, or raise the setting on every node"),
+    Limit.IDEMPOTENCY_MEMORY: (
+        "too many idempotency keys: those of the last hour would need {:,} bytes of memory",
+        "a quarter of limits.request_memory_bytes", "retry later, or raise the setting on every node"),
     Limit.REPLY_SIZE: (
         "reply too large: it has at least {:,} bytes", "a quarter of limits.request_memory_bytes", READ_LESS),
     Limit.SCRIPT_MEMORY: (

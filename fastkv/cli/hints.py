@@ -58,7 +58,7 @@ HINTS = {
     "INVALID_REQUEST": "",
     "INVALID_KEY": f"a key must be 1 to {MAX_KEY_BYTES} bytes long, and may contain any bytes",
     "INVALID_DATABASE": "check --db and FASTKV_DB, or raise limits.databases on every node (docs/configuration.md)",
-    "WRONG_TYPE": "use a Redis client for this key, or remove it with `fastkv del KEY`",
+    "WRONG_TYPE": "use a Redis client for this key, or make it a string with `fastkv put --replace-type`",
     "LEASE_EXISTS": "choose another lease ID, or let the cluster choose one",
     "KEY_REQUIRED": "create the key first, or give both its value and its lease",
     "TOO_LARGE": "split the request, or raise limits.client_frame_bytes on every node",

@@ -123,6 +123,7 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
 @lease_option
 @if_revision_option
 @prev_option
+@click.option("--replace-type", is_flag=True, help="Also replace a JSON document or a Redis collection with VALUE.")
 @data_options
 @shard_scope(Scope.KEY)
 def put(
@@ -134,6 +135,7 @@ def put(
     lease: int | None,
     if_revision: int | None,
     prev: bool,
+    replace_type: bool,
     endpoints: str,
     timeout_s: float,
     as_json: bool,
@@ -154,6 +156,8 @@ def put(
     """
     if ttl_s is not None and lease is not None:
         raise click.UsageError("--ttl and --lease are mutually exclusive")
+    if prev and replace_type:
+        raise click.UsageError("--prev and --replace-type are mutually exclusive")
     match value, text, file:
         case str(), None, None:
             data = value_bytes(value)
@@ -167,7 +171,9 @@ def put(
         if prev:
             previous = kv.get_and_set(argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease)
         else:
-            revision = kv.put(argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease)
+            revision = kv.put(
+                argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease, replace_type=replace_type
+            )
     if prev:
         _print_previous(previous, as_json)
     elif as_json:

@@ -53,7 +53,7 @@ from fastkv.client.transaction import (
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch, watch_request
 from fastkv.client.watch_stream import ChangeFeed
-from fastkv.codec import FrameFlag, Kind, Opcode, Status, encode_command
+from fastkv.codec import CommandFlag, FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, Moved, PreconditionFailed, Unsupported
 from fastkv.wire.client import (
     PINNED_CLIENT_ID,
@@ -78,7 +78,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     * `Unauthenticated` or `PermissionDenied`, if the cluster requires authentication.
     * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 65,000 bytes.
     * `InvalidDatabase`, if the cluster has no database `db`, or `Unsupported`, if it does not support databases yet.
-    * `WrongType`, if a write needs a string and the key holds a Redis collection.
+    * `WrongType`, if a write stores a string and the key holds a JSON document or a Redis collection.
     * `CrossSlot` or `Sharded`, if a sharded cluster cannot execute the call; see docs/scale-out.md.
     * `ClientClosed`, after `close`.
 
@@ -217,6 +217,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         if_revision: int | None = None,
         ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
+        replace_type: bool = False,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> int:
         """Store a value. Without `ttl` or `lease`, this clears any expiry that the key had.
@@ -227,6 +228,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             if_revision: Write only if the key is at this revision. 0 means that the key must not exist.
             ttl: Expire the key after this many seconds.
             lease: Attach the key to this lease, given as a `Lease` or an ID. Cannot be combined with `ttl`.
+            replace_type: Also replace a JSON document or a Redis collection, instead of raising `WrongType`.
             timeout: The time limit for this call, in seconds.
 
         Returns:
@@ -243,12 +245,13 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             await kv.put("config", "v2", if_revision=revision)
         """
         encoded, data = key_bytes(key), text_bytes(value, "a value")
-        if if_revision is None and ttl is None and lease is None and timeout is None:
+        if if_revision is None and ttl is None and lease is None and timeout is None and not replace_type:
             coalesced = self._router.route(encoded).puts.join((encoded, data), len(data) <= SMALL_BYTES)
             if coalesced is not None and type(outcome := await coalesced) is not Moved:
                 return unwrap_revision(outcome)
         compare, expiry = check_if_revision(if_revision), lease_field(ttl, lease)
-        reply = await self._write(Opcode.PUT, Kind.ENTRY_PUT, encoded, data, compare, timeout, expiry)
+        flags = CommandFlag.REPLACE_TYPE if replace_type else 0
+        reply = await self._write(Opcode.PUT, Kind.ENTRY_PUT, encoded, data, compare, timeout, expiry, flags)
         if reply.status != Status.OK:
             raise error_from_reply(reply)
         return revision_of(reply)
@@ -472,7 +475,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Item:
-        """Atomically store a value and return the previous item. The arguments are those of `put`.
+        """Atomically store a value and return the previous item. The arguments apply as in `put`.
 
         Returns:
             The previous item, which is false if the key did not exist. `replaced_at` is the revision of this write.
@@ -531,8 +534,9 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         compare: int | None,
         timeout_s: float | None,
         lease: int | None = None,
+        flags: int = 0,
     ) -> Coroutine[Any, Any, Reply]:
-        return self._router.send(key, timeout_s, Route.write, opcode, kind, key, value, compare, lease)
+        return self._router.send(key, timeout_s, Route.write, opcode, kind, key, value, compare, lease, flags)
 
     async def get(
         self,

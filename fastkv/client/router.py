@@ -43,12 +43,12 @@ class Route:
 
     def write(
         self, timeout_s: float | None, opcode: int, kind: int, key: bytes, value: bytes, compare: int | None = None,
-        lease: int | None = None,
+        lease: int | None = None, flags: int = 0,
     ) -> Coroutine[Any, Any, Reply]:  # fmt: skip
         """Send a write, in a session if there is one."""
         if self.sessions is not None:
-            return self.sessions.write(opcode, kind, key, value, compare, timeout_s, lease)
-        command = encode_command(kind, key, value, compare=compare, lease=lease)
+            return self.sessions.write(opcode, kind, key, value, compare, timeout_s, lease, flags)
+        command = encode_command(kind, key, value, compare=compare, lease=lease, flags=flags)
         return self.cluster.request(opcode, command, writes=True, timeout_s=timeout_s)
 
     async def describe(self, timeout_s: float | None, ask: Ask = Ask.CURRENT_DESCRIPTION) -> Description:

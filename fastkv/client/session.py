@@ -73,6 +73,7 @@ class Sessions:
         compare: int | None,
         timeout_s: float | None,
         lease: int | None = None,
+        flags: int = 0,
     ) -> Reply:
         """Execute a write exactly once; with `compare`, only if the key is at that revision.
 
@@ -83,19 +84,20 @@ class Sessions:
         try:
             if not isinstance(deadline, float):
                 deadline = await deadline
-            return await self.execute(deadline, opcode, kind, key, value, compare, lease)
+            return await self.execute(deadline, opcode, kind, key, value, compare, lease, flags)
         finally:
             self._cluster.release_slot(deadline)
 
     async def execute(
-        self, deadline: float, opcode: int, kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None
-    ) -> Reply:
+        self, deadline: float, opcode: int, kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None,
+        flags: int = 0,
+    ) -> Reply:  # fmt: skip
         """Execute a write that already holds a slot; see `write`."""
         while True:
             session, sequence, _ = await self.reserve_sequences(deadline, 1)
             try:
                 numbers = session.id, sequence
-                command = encode_command(kind, key, value, compare=compare, lease=lease, session=numbers)
+                command = encode_command(kind, key, value, compare=compare, lease=lease, session=numbers, flags=flags)
                 reply = await self.send_until_answered(session, deadline, opcode, command)
             finally:
                 self.end(session, sequence)

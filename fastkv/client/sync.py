@@ -104,6 +104,7 @@ class Client(BlockingRecipesMixin):
         if_revision: int | None = None,
         ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
+        replace_type: bool = False,
         timeout: float | None = None,
     ) -> int:
         """Store a value and return the revision of the write. See `AsyncClient.put`.
@@ -112,7 +113,9 @@ class Client(BlockingRecipesMixin):
             revision = kv.put("session:7", "john", ttl=1800)
         """
         return self._thread.call(
-            lambda: self._client.put(key, value, if_revision=if_revision, ttl=ttl, lease=lease, timeout=timeout)
+            lambda: self._client.put(
+                key, value, if_revision=if_revision, ttl=ttl, lease=lease, replace_type=replace_type, timeout=timeout
+            )
         )
 
     def delete(self, key: Text, *, if_revision: int | None = None, timeout: float | None = None) -> bool:

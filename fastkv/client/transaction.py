@@ -7,7 +7,7 @@ from typing import Any, Literal, NoReturn, Self, SupportsIndex
 
 from fastkv.client.marshalling import item_of, key_bytes, seconds, text_bytes
 from fastkv.client.results import Duration, Item, Text
-from fastkv.codec import CompareTarget, Opcode, Relation, Status, prefix_end
+from fastkv.codec import CommandFlag, CompareTarget, Opcode, Relation, Status, prefix_end
 from fastkv.errors import ProtocolError, WrittenTwice
 from fastkv.wire.client import ScanRequest, decode_record, decode_scan_page, encode_append_argument
 from fastkv.wire.counter import HIGH, LOW, decode_number, encode_number
@@ -115,9 +115,10 @@ class Steps:
         read: Callable[[StepResult], T],
         ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
+        flags: int = 0,
     ) -> Deferred[T]:
         encoded = key_bytes(key)
-        step = write_step(opcode, encoded, argument, lease_field(ttl, lease))
+        step = write_step(opcode, encoded, argument, lease_field(ttl, lease), flags)
         if encoded in self._written:
             raise WrittenTwice(f"duplicate write of key {encoded!r}: a transaction may write a key only once")
         deferred = self._add(step, read, encoded)
@@ -125,7 +126,13 @@ class Steps:
         return deferred
 
     def put(
-        self, key: Text, value: Text, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
+        self,
+        key: Text,
+        value: Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex | None = None,
+        replace_type: bool = False,
     ) -> Deferred[None]:
         """Add a step that stores a value.
 
@@ -134,6 +141,7 @@ class Steps:
             value: The value.
             ttl: Expire the key after this many seconds.
             lease: Attach the key to this lease. Cannot be combined with `ttl`.
+            replace_type: Also replace a JSON document or a Redis collection. Otherwise the commit raises `WrongType`.
 
         Returns:
             A deferred None.
@@ -144,7 +152,8 @@ class Steps:
         Example:
             t.put("order:31", "1 of 7")
         """
-        return self._write(Opcode.PUT, key, text_bytes(value, "a value"), lambda result: None, ttl, lease)
+        flags = CommandFlag.REPLACE_TYPE if replace_type else 0
+        return self._write(Opcode.PUT, key, text_bytes(value, "a value"), lambda result: None, ttl, lease, flags)
 
     def delete(self, key: Text) -> Deferred[bool]:
         """Add a step that deletes `key`.
@@ -169,6 +178,9 @@ class Steps:
         Returns:
             The deferred number of keys deleted.
 
+        Raises:
+            ValueError: `prefix` is empty. `delete_all` deletes every key.
+
         Example:
             count = t.delete_prefix("cart:")
         """
@@ -179,9 +191,6 @@ class Steps:
 
         Returns:
             The deferred number of keys deleted.
-
-        Raises:
-            ValueError: `prefix` is empty. `delete_all` deletes every key.
 
         Example:
             count = t.delete_all()
@@ -237,7 +246,7 @@ class Steps:
     def get_and_set(
         self, key: Text, value: Text, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[Item]:
-        """Add a step that stores a value and reads the previous one. The arguments are those of `put`.
+        """Add a step that stores a value and reads the previous one. `ttl` and `lease` apply as in `put`.
 
         Returns:
             The deferred previous item, which is false if the key did not exist.

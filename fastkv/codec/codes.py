@@ -174,6 +174,7 @@ class CommandFlag(_Code):
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08
+    REPLACE_TYPE = 0x08
     KEEP_VALUE = 0x40
     KEEP_LEASE = 0x80
     TYPED = 0x10

@@ -4,7 +4,7 @@ import asyncio
 from typing import NamedTuple
 
 from fastkv.client import AsyncClient, Transaction
-from fastkv.errors import CrossSlot, PreconditionFailed, RequestError, Unsupported
+from fastkv.errors import CrossSlot, PreconditionFailed, RequestError, Unsupported, WrongType
 
 GROUP_PUTS = 64
 SMALL_BYTES = 1024
@@ -28,7 +28,7 @@ class ConditionalPuts:
         self._has_transactions = True
 
     async def put(self, key: bytes, value: bytes, revision: int, ttl_s: float | None) -> None:
-        """Store a value. Raises the same errors as `AsyncClient.put` with `if_revision`."""
+        """Store a value over a key of any type. Raises the same errors as `AsyncClient.put` with `if_revision`."""
         if self._has_transactions and len(value) <= SMALL_BYTES:
             if self._open is None or len(self._open[0]) == GROUP_PUTS:
                 puts: list[_Put] = []
@@ -37,7 +37,10 @@ class ConditionalPuts:
             puts.append(_Put(key, value, revision, ttl_s))
             if await committed:
                 return
-        await self._kv.put(key, value, if_revision=revision, ttl=ttl_s)
+        try:
+            await self._kv.put(key, value, if_revision=revision, ttl=ttl_s)
+        except WrongType:       # a cluster that does not refuse this does not know `replace_type` either
+            await self._kv.put(key, value, if_revision=revision, ttl=ttl_s, replace_type=True)
 
     async def _commit(self, puts: list[_Put]) -> bool:
         """Write the whole group and return True, or write nothing and return False if any put is rejected."""

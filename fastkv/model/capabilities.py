@@ -34,6 +34,8 @@ class Capabilities:
         """One entry can delete a range of keys."""
         self.publishing: Final = version >= codes.PUBLISH_MIN_VERSION
         """Published messages are forwarded to the other nodes."""
+        self.time_entries: Final = version >= codes.LEASE_MIN_VERSION
+        """The log can carry the cluster time."""
 
         # Version 4
         self.expiry_limit: Final = version >= codes.EXPIRY_LIMIT_MIN_VERSION

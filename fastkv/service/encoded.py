@@ -75,7 +75,7 @@ class EncodedService:
         `operation` is the opcode and `argument` its argument (see `_core/operations.pyx`). Transactions and lease
         operations have an empty key. With `compare`, the write applies only if the key has that mod revision (0 if it
         must not exist). `lease` is a lease ID, or TTL_FLAG plus a TTL in milliseconds. `once` is an idempotency key.
-        `flags` has KEEP_VALUE or KEEP_LEASE. `deliver` receives one of:
+        `flags` has KEEP_VALUE, KEEP_LEASE or REPLACE_TYPE. `deliver` receives one of:
 
         * OK with the write's revision, the CREATED flag if the key is new, and the operation's result as payload;
         * KEY_NOT_FOUND with the cluster revision, if the operation requires an existing key;

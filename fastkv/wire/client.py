@@ -40,6 +40,8 @@ CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done,
 """The `error` of an ADMIN request that may simply be sent again. Clients compare the text."""
 IS_IDEMPOTENCY_KEY = 1 << 63
 """Set in a command's client ID if the command carries an idempotency key instead of a session."""
+NODE_KEY_BITS = 0xFFFF_FFFF << 32
+"""Set in a command's client ID if a node has made the idempotency key; see `_core/state/idempotency.pyx`."""
 CLIENT_VERSION = 1
 """The version that a client announces: the lowest that it needs, so that servers of every release accept it."""
 
@@ -372,3 +374,16 @@ def decode_log_request(body: bytes) -> tuple[int, int]:
     if not 1 <= limit <= MAX_LOG_ENTRIES:
         raise ValueError(f"the LOG limit must be 1 to {MAX_LOG_ENTRIES} entries, got {limit}")
     return first, limit
+
+
+def client_key(digest: bytes) -> tuple[int, int]:
+    """Return a client's idempotency key, given a hash of 16 bytes."""
+    high = int.from_bytes(digest[:8], "little") | IS_IDEMPOTENCY_KEY
+    if high & NODE_KEY_BITS == NODE_KEY_BITS:
+        high ^= 1 << 32
+    return high, int.from_bytes(digest[8:], "little")
+
+
+def node_key(applied_index: int, random_bits: int) -> tuple[int, int]:
+    """Return an idempotency key for the retries of a node that has applied this log index, from 48 random bits."""
+    return NODE_KEY_BITS | random_bits >> 16, applied_index << 16 | random_bits & 0xFFFF

@@ -27,6 +27,7 @@ _PUT, _GET_AND_SET = int(Opcode.PUT), int(Opcode.GET_AND_SET)
 _DELETE, _GET_AND_DELETE = int(Opcode.DELETE), int(Opcode.GET_AND_DELETE)
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)
 _KEEP_VALUE, _KEEP_LEASE = int(CommandFlag.KEEP_VALUE), int(CommandFlag.KEEP_LEASE)
+_REPLACE_TYPE = int(CommandFlag.REPLACE_TYPE)
 
 
 @dataclass(slots=True)
@@ -81,6 +82,8 @@ class Put:
     """Whether the key keeps its value; `value` must be empty. A missing key fails with KEY_REQUIRED."""
     keep_lease: bool = False
     """Whether the key keeps its lease or deadline; `expiry` must be None. A missing key fails with KEY_REQUIRED."""
+    replace_type: bool = False
+    """Whether a key of another type becomes a string, instead of failing with WRONG_TYPE. Excludes `with_prev`."""
 
 
 @dataclass(slots=True)
@@ -207,7 +210,8 @@ def encode_write(request: Write) -> tuple[int, bytes, bytes, int | None]:
 def write_flags(request: Write) -> int:
     """Return the `CommandFlag` bits of a write that `encode_write` does not imply."""
     if isinstance(request, Put):
-        return (_KEEP_VALUE if request.keep_value else 0) | (_KEEP_LEASE if request.keep_lease else 0)
+        keeps = (_KEEP_VALUE if request.keep_value else 0) | (_KEEP_LEASE if request.keep_lease else 0)
+        return keeps | (_REPLACE_TYPE if request.replace_type else 0)
     return 0
 
 

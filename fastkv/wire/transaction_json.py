@@ -40,7 +40,7 @@ COMPARED = {
 RELATIONS = {"=": Relation.EQUAL, "!=": Relation.NOT_EQUAL, "<": Relation.LESS, ">": Relation.GREATER}
 FIELDS = {
     "get": ("key",),
-    "put": ("key", "value", "ttl", "lease", "prev"),
+    "put": ("key", "value", "ttl", "lease", "prev", "replace_type"),
     "delete": ("key", "prefix", "prev"),
     "incr": ("key", "by", "ttl", "lease"),
     "append": ("key", "value", "ttl", "lease"),
@@ -267,8 +267,11 @@ class _Parser:
         fields = {"key": key, "value": value, **expiry_fields}
         if verb == "append":
             return fields, Append(key, value, expiry)
-        prev = obj.flag("prev")
-        return {**fields, "prev": prev}, Put(key, value, expiry, prev)
+        prev, replace_type = obj.flag("prev"), obj.flag("replace_type")
+        if prev and replace_type:
+            obj.fail("specify either prev or replace_type, not both")
+        step = Put(key, value, expiry, prev, replace_type=replace_type)
+        return {**fields, "prev": prev, "replace_type": replace_type}, step
 
 
 def _compare(place: str, value: object) -> Compare:

@@ -43,7 +43,7 @@ def test_other_apis_read_and_watch_the_text(tmp_path: Path) -> None:
         assert node.request("POST", "/elements/k", {**edit, "add": {"value": "[ 1"}})[0] == 400
         assert [node.request("POST", "/elements/k", edit)[0] for _ in range(2)] == [200, 412]
         assert call("JSON.GET", "k") == b"[1]"
-        kv.put("k", "[2]")
+        kv.put("k", "[2]", replace_type=True)
         assert (call("TYPE", "k"), call("GET", "k")) == (b"string", b"[2]")
         cluster.wait_until_equal()
 

@@ -37,7 +37,7 @@ ALLOWED_ANSWERS = {
     "negative_data_rejection": {"expected-statuses": ["400", "404", "405", "409", "412", "413", "415"]},
 }
 
-YES_OR_NO = ("append", "former", "keys_only", "prev", "reverse")
+YES_OR_NO = ("append", "former", "keys_only", "prev", "replace_type", "reverse")
 ADDRESS = re.compile(yaml.safe_load(DOCUMENT.read_text())["components"]["schemas"]["HostPort"]["pattern"])
 
 schema = schemathesis.openapi.from_path(
@@ -85,7 +85,7 @@ def test_a_node_does_what_the_document_says(case: Any, base_url: str, session: r
         excluded.append(positive_data_acceptance)
     if response.status_code == 405 and case.operation.label == "POST /kv/{key}":
         excluded.append(positive_data_acceptance)     # one of two parameters is needed, which a schema cannot say
-    if re.search("'prefix' or 'match' is required|'match' excludes", response.text):
+    if re.search("'prefix' or 'match' is required|'match' excludes|'prev' or 'replace_type'", response.text):
         excluded.append(positive_data_acceptance)     # nor can it relate other parameters
     if "must be an integer" in response.text and re.search(r": \d+\.0\b", repr(case.body)):
         excluded.append(positive_data_acceptance)     # JSON Schema cannot exclude 1.0 from the integers

@@ -10,10 +10,10 @@ from tests.reference.internal_key import encode_key
 ENTRY_HEADER = struct.Struct("<IBBH")
 COMMAND_HEADER = struct.Struct("<HBB")
 COMPARE, WITH_LEASE, WITH_SESSION, STRICT, TYPED, LARGE_RESULTS = 1, 2, 4, 8, 16, 32
-KEEP_VALUE, KEEP_LEASE = 64, 128
+REPLACE_TYPE, KEEP_VALUE, KEEP_LEASE = 8, 64, 128
 OWN_FLAG: dict[int, int] = {
     Kind.ENTRY_INCR: STRICT,
-    Kind.ENTRY_PUT: TYPED | KEEP_VALUE | KEEP_LEASE,
+    Kind.ENTRY_PUT: TYPED | REPLACE_TYPE | KEEP_VALUE | KEEP_LEASE,
     Kind.ENTRY_GET_AND_SET: KEEP_VALUE | KEEP_LEASE,
     Kind.ENTRY_TXN: LARGE_RESULTS,
     Kind.ENTRY_LEASE: STRICT,
@@ -55,6 +55,7 @@ class Command(NamedTuple):
     db: int = 0
     key_type: int = 0
     keeps: int = 0
+    replaces_type: bool = False
 
 
 def encode_entry(kind: int, body: bytes) -> bytes:
@@ -141,7 +142,8 @@ def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Stat
     compare = numbers.pop(0) if flags & COMPARE else None
     lease = numbers.pop(0) if flags & WITH_LEASE else None
     session = (numbers[0], numbers[1]) if flags & WITH_SESSION else None
-    return Status.OK, Command(kind, key, value, compare, lease, session, db, key_type, keeps)
+    replaces_type = kind == Kind.ENTRY_PUT and bool(flags & REPLACE_TYPE)
+    return Status.OK, Command(kind, key, value, compare, lease, session, db, key_type, keeps, replaces_type)
 
 
 class User(NamedTuple):
@@ -188,7 +190,7 @@ def is_valid_client_entry(kind: int, body: bytes, value_limit_bytes: int) -> boo
 
 def can_succeed(command: Command) -> bool:
     """Return whether a client may send a well-formed command with this database, type, revision and lease."""
-    kind, _, _, compare, lease, _, db, key_type, _ = command
+    kind, _, _, compare, lease, _, db, key_type, *_ = command
     if db == PRIVATE_DB or key_type:
         return False
     if kind in (Kind.ENTRY_DELETE_RANGE, *ON_REVISIONS) and compare is not None:

@@ -7,7 +7,9 @@ from typing import NamedTuple
 from fastkv._core.codes import SESSION_WINDOW, FrameFlag
 from tests.reference.digest import MODULUS, digest_bytes, digest_numbers
 
-MAX_IDEMPOTENCY_KEYS = 65_536
+MAX_COUNTED_KEYS = 65_536
+RETENTION_MS = 3_660_000
+EXPIRED_PER_COMMAND = 8
 MAX_SAVED_PAYLOAD_BYTES = 256
 RESULT = struct.Struct("<HBBIQ")
 TOP_BIT = 2**63
@@ -76,17 +78,20 @@ class IdempotencyEntry(NamedTuple):
     at: int
     fingerprint: int
     result: Result
+    deadline_ms: int = 0
 
     def encode(self) -> bytes:
-        return struct.pack("<QQQ", self.high, self.low, self.fingerprint) + self.result.encode()
+        deadline = struct.pack("<Q", self.deadline_ms) if self.deadline_ms else b""
+        return struct.pack("<QQQ", self.high, self.low, self.fingerprint) + self.result.encode() + deadline
 
     def digest(self) -> int:
-        inner = digest_numbers(self.fingerprint, self.result.revision, self.result.status_flags, 0, OF_COMMAND)
+        numbers = self.fingerprint, self.result.revision, self.result.status_flags, self.deadline_ms
+        inner = digest_numbers(*numbers, OF_COMMAND)
         return digest_numbers(self.high, self.low, self.at, self.result.add_to(inner), OF_IDEMPOTENCY_KEY)
 
 
 class Sessions:
-    """All open sessions, and the newest idempotency keys."""
+    """All open sessions, and the idempotency keys. Their memory is not limited here."""
 
     def __init__(self) -> None:
         self.open_ones: dict[int, Session] = {}
@@ -124,7 +129,13 @@ class Sessions:
         return "new"
 
     def save_key(self, key: IdempotencyEntry) -> None:
-        self.keys = [*self.keys[-MAX_IDEMPOTENCY_KEYS + 1 :], key._replace(result=key.result.remembered())]
+        self.keys.append(key._replace(result=key.result.remembered()))
+        if len(counted := [each for each in self.keys if not each.deadline_ms]) > MAX_COUNTED_KEYS:
+            self.keys.remove(counted[0])
+
+    def expire_keys(self, now_ms: int) -> None:
+        for key in [each for each in self.keys if 0 < each.deadline_ms <= now_ms][:EXPIRED_PER_COMMAND]:
+            self.keys.remove(key)
 
     def records(self) -> dict[bytes, bytes]:
         """Return the records that a store must persist."""
@@ -138,9 +149,9 @@ class Sessions:
 
 def fingerprint_of(
     kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None, db: int = 0, key_type: int = 0,
-    keeps: int = 0,
+    keeps: int = 0, replaces_type: bool = False,
 ) -> int:  # fmt: skip
     """Return a digest of everything in a command except its idempotency key."""
-    flags = (compare is not None) | (lease is not None) << 1 | 1 << 2 | bool(key_type) << 4 | keeps
+    flags = (compare is not None) | (lease is not None) << 1 | 1 << 2 | replaces_type << 3 | bool(key_type) << 4 | keeps
     seed = digest_numbers(kind | flags << 8 | len(key) << 16, compare or 0, lease or 0, db, OF_COMMAND)
     return digest_bytes(value, digest_bytes(key, seed))

@@ -29,7 +29,7 @@ from tests.reference.entry import (
 )
 from tests.reference.internal_key import decode_key, encode_key
 from tests.reference.operations import DECIDE, KEEPS_LEASE, NEEDS_STRING
-from tests.reference.sessions import IdempotencyEntry, Result, Sessions, fingerprint_of
+from tests.reference.sessions import RETENTION_MS, IdempotencyEntry, Result, Sessions, fingerprint_of
 from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transaction, decode
 
 NO_LIMIT = 2**32
@@ -116,7 +116,7 @@ class State:
         self.private: dict[bytes, Record] = {}
         """Pages and garbage markers, by their internal keys."""
         self.revision = self.compact_revision = 0
-        self.applied_index = self.epoch = 0
+        self.applied_index = self.epoch = self.version = 0
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
         self.time_ms = 0
@@ -163,6 +163,8 @@ class State:
             self.expire(int.from_bytes(body[:8], "little"), most, grace_ms, outage_ms)
             if body[24:]:
                 self.offset_ms = int.from_bytes(body[24:], "little", signed=True)
+        if kind == Kind.ENTRY_CONFIG and b'"version"' in body:
+            self.version = json.loads(body)["version"]
         if kind == Kind.ENTRY_CONFIG and b'"promotions"' in body:
             self.enter_epoch(json.loads(body)["promotions"][-1][1])
         if kind == Kind.ENTRY_EFFECTS:
@@ -200,11 +202,15 @@ class State:
         return known if isinstance(known, Result) else Result(Status.SESSION_EXPIRED, 0, 0)
 
     def apply_keyed(self, command: Command, user: User | None, high: int, low: int) -> Result:
-        fingerprint = fingerprint_of(*command[:5], command.db, command.key_type, command.keeps)
+        fingerprint = fingerprint_of(*command[:5], *command[6:])
         known = self.sessions.lookup_key(high, low, fingerprint)
+        if isinstance(known, Result):
+            return known
         if known == "new":
             known = self.dispatch_command(command, user)
-            self.sessions.save_key(IdempotencyEntry(high, low, self.applied_index, fingerprint, known))
+            deadline_ms = self.time_ms + RETENTION_MS if self.version >= 12 and high >> 32 != 2**32 - 1 else 0
+            self.sessions.save_key(IdempotencyEntry(high, low, self.applied_index, fingerprint, known, deadline_ms))
+        self.sessions.expire_keys(self.time_ms)
         return known if isinstance(known, Result) else Result(Status.INVALID_REQUEST, 0, 0)
 
     def dispatch_command(self, command: Command, user: User | None = None) -> Result:
@@ -281,12 +287,15 @@ class State:
     # -- one key -----------------------------------------------------------------------------------------------------
 
     def apply_command(self, command: Command) -> Result:
-        kind, key, value, compare, lease, _, db, key_type, keeps = command
+        kind, key, value, compare, lease, _, db, key_type, keeps, replaces_type = command
         old = self.databases[db].get(key)
         current = old.mod_revision if old else 0
         if compare is not None and compare != current:
             return Result(Status.PRECONDITION_FAILED, 0, current)
         if old and old.key_type and kind in NEEDS_STRING:
+            return Result(Status.WRONG_TYPE, 0, self.revision)
+        keeps_type = kind == Kind.ENTRY_PUT and self.version >= 12 and not replaces_type
+        if keeps_type and old and old.key_type not in (0, key_type):
             return Result(Status.WRONG_TYPE, 0, self.revision)
         if keeps and old is None:
             return Result(Status.KEY_REQUIRED, 0, self.revision)

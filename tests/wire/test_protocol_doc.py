@@ -94,7 +94,7 @@ def rows(heading: str) -> dict[str, int]:
 
 
 def members(enum: type[IntEnum]) -> dict[str, int]:
-    return {member.name: member.value for member in enum}
+    return {name: member.value for name, member in enum.__members__.items()}
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.internal_key cimport Key, to_user
 from fastkv._core.limits cimport Limit, refusal, rewritten_bytes, version_value_bytes
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
-from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
+from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, has_client_key, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport (
     Requirements, check_request, complete_command, is_keep_alive, longest_value, required_version, step_limit,
@@ -258,6 +258,7 @@ cdef class Ingress:
             return 0
         write_command(command, entry)
         complete_command(operation, command, entry + nbytes, append_limit_bytes(self))
+        batch.entries.needs_time = batch.entries.needs_time or has_client_key(command)
         return self.wake_for(batch)
 
     def get(

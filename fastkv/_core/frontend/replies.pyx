@@ -289,7 +289,9 @@ cdef dict MESSAGES = {
     Status.UNKNOWN_OPCODE: b"unknown opcode",
     Status.UNSUPPORTED: b"not supported until all nodes of the cluster are upgraded; nothing was changed",
     Status.PERMISSION_DENIED: b"permission denied; nothing was done",
-    Status.WRONG_TYPE: b"wrong type: the key holds a Redis collection, not a string; nothing was changed",
+    Status.WRONG_TYPE: (
+        b"wrong type: the key holds a JSON document or a Redis collection, not a string; nothing was changed, use Redis"
+        b" commands for it, or delete it first"),
     Status.INVALID_DATABASE: b"no such database: its number must be below limits.databases; nothing was done",
     Status.REMOVED: b"this node was removed from the cluster",
     Status.WRONG_DISK: b"this node's disk ID differs from the one in the cluster membership",

@@ -40,5 +40,19 @@ cdef inline bint is_idempotency_key(uint64_t client_id) noexcept nogil:
     return client_id >> 63
 
 
+# Return whether an idempotency key is one that a node has made for its own retries. See state/idempotency.pyx.
+cdef inline bint is_node_key(uint64_t client_id) noexcept nogil:
+    return client_id >> 32 == 0xFFFF_FFFFU
+
+
+# Return whether a command has a client's idempotency key, which is kept for a time.
+cdef inline bint has_client_key(const Command* command) noexcept nogil:
+    return is_idempotency_key(command.client_id) and not is_node_key(command.client_id)
+
+
+cdef inline bint replaces_type(const Command* command) noexcept nogil:
+    return command.kind == Kind.ENTRY_PUT and command.flags & CommandFlag.REPLACE_TYPE
+
+
 # Parse the body of an entry that opens a session. `number` is 0 if the entry's index is the id. Returns a Status.
 cdef int parse_session(const uint8_t* body, size_t nbytes, uint32_t* limit, uint64_t* number) noexcept nogil

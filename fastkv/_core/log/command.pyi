@@ -12,6 +12,7 @@ class DecodedCommand(NamedTuple):
     db: int = 0
     key_type: int = 0
     keeps: int = 0
+    replaces_type: bool = False
 
 class InvalidCommand(ValueError):
     """The bytes are not a valid command; `status` (a `Status`) gives the reason."""

@@ -46,6 +46,7 @@ class DecodedCommand(NamedTuple):
     db: int = 0
     key_type: int = 0
     keeps: int = 0          # CommandFlag.KEEP_VALUE and KEEP_LEASE
+    replaces_type: bool = False
 
 
 class InvalidCommand(ValueError):
@@ -71,7 +72,7 @@ cdef inline bint is_valid_argument_length(const Operation* operation, size_t nby
 
 cdef inline uint8_t allowed_flags(const Operation* operation) noexcept nogil:
     if operation.kind == Kind.ENTRY_PUT:
-        return COMMON_FLAGS | <int>CommandFlag.TYPED | <int>KEEP_FLAGS
+        return COMMON_FLAGS | <int>CommandFlag.TYPED | <int>CommandFlag.REPLACE_TYPE | <int>KEEP_FLAGS
     if operation.kind == Kind.ENTRY_GET_AND_SET:
         return COMMON_FLAGS | <int>KEEP_FLAGS
     if operation.argument == Argument.NUMBER:
@@ -261,7 +262,7 @@ def decode_command(uint8_t kind, bytes body not None, *, size_t value_limit_byte
         command.compare if command.flags & CommandFlag.COMPARE else None,
         command.lease if command.flags & CommandFlag.WITH_LEASE else None,
         (command.client_id, command.sequence) if command.flags & CommandFlag.WITH_SESSION else None,
-        command.db, command.key_type, command.flags & KEEP_FLAGS)
+        command.db, command.key_type, command.flags & KEEP_FLAGS, replaces_type(&command))
 
 
 def prefix_end(bytes prefix not None):

@@ -55,7 +55,7 @@ cdef struct ScanStep:
 
 # What a command requires in order to be executed.
 cdef struct Requirements:
-    bint time                       # it has a relative TTL, so the log needs the current cluster time
+    bint time                       # it has a relative TTL or an idempotency key, so the log needs the time
     bint log                        # false for a read-only transaction
     bint space                      # it may add data
     bint lease                      # it grants or names a lease

@@ -18,16 +18,17 @@ from libc.stdint cimport INT64_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t, uint
 
 from fastkv._core.codes cimport (
     COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ENTRY_HEADER_BYTES,
-    ETCD_MIN_VERSION, Kind, LARGE_KEY_MIN_VERSION, LARGE_VALUE_MIN_VERSION, LEASE_MIN_VERSION, LIMITS_MIN_VERSION,
-    LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS, MAX_SHORT_KEY_BYTES,
-    MAX_STEPS, MAX_WIDE_STEPS, MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_KEY_BYTES, OLD_VALUE_BYTES, Opcode,
-    PRIVATE_DB, Relation, SMALLER_VALUE_BYTES, STRICT_INCR_MIN_VERSION, ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
+    ETCD_MIN_VERSION, KEPT_TYPE_MIN_VERSION, Kind, LARGE_KEY_MIN_VERSION, LARGE_VALUE_MIN_VERSION, LEASE_MIN_VERSION,
+    LIMITS_MIN_VERSION, LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS,
+    MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WIDE_STEPS, MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_KEY_BYTES,
+    OLD_VALUE_BYTES, Opcode, PRIVATE_DB, Relation, SMALLER_VALUE_BYTES, STRICT_INCR_MIN_VERSION, ScanFlag, Status,
+    TXN_ETCD_RULES, TXN_WIDE,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32
 from fastkv._core.lease_field cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
 from fastkv._core.limits cimport KEY_MEMORY
 from fastkv._core.log.as_user cimport User, unwrap
-from fastkv._core.log.command cimport KEEP_FLAGS, node_flags, parse_command
+from fastkv._core.log.command cimport KEEP_FLAGS, has_client_key, node_flags, parse_command, replaces_type
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.log.write_conflicts cimport (
     Write, WriteList, append_write, clear_writes, find_conflict, separate_branches,
@@ -173,6 +174,8 @@ cdef inline bint names_lease(const Command* command) noexcept nogil:
 
 
 cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
+    if replaces_type(command):
+        return KEPT_TYPE_MIN_VERSION
     if command.key_len > OLD_KEY_BYTES or (
             operation.argument == Argument.RANGE_END and command.value_len > OLD_KEY_BYTES):
         return LARGE_KEY_MIN_VERSION
@@ -232,7 +235,7 @@ cdef int check_step(const Step* step, int depth) noexcept:
     cdef uint16_t key_len = 0
     cdef ScanStep scan
     cdef Command command
-    cdef int status
+    cdef int status, step_flags = <int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS
     if step.opcode == Opcode.GET:
         if read_get_step(step, &key, &key_len) < 0:
             return Status.INVALID_REQUEST
@@ -248,7 +251,9 @@ cdef int check_step(const Step* step, int depth) noexcept:
             status = Status.INVALID_REQUEST
         return check_steps(command.value, command.value_len, step.db, depth + 1) if status == Status.OK else status
     status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
-    if status == Status.OK and (command.flags & ~(<int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS) or command.db):
+    if step.opcode == Opcode.PUT:
+        step_flags |= <int>CommandFlag.REPLACE_TYPE
+    if status == Status.OK and (command.flags & ~step_flags or command.db):
         status = Status.INVALID_REQUEST     # conditions and sessions belong to the transaction, not to a step
     if status == Status.OK:
         status = check_lease(operation, &command)
@@ -363,7 +368,7 @@ cdef int check_command(
         int64_t max_steps=INT64_MAX,
 ) noexcept:
     cdef int status
-    needs.log, needs.time, needs.writes = True, bool(command.lease & TTL_FLAG), 0
+    needs.log, needs.time, needs.writes = True, bool(command.lease & TTL_FLAG) or has_client_key(command), 0
     needs.version, needs.last_db = required_version(operation, command), command.db
     needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(command)
     if operation.argument == Argument.LEASE_REQUEST:
@@ -388,7 +393,7 @@ cdef int check_command(
     status = check_steps(command.value, command.value_len, command.db, 0)
     if status == Status.OK:
         status = check_writes()
-    needs.time, needs.lease, needs.space = STATE.needs_time, STATE.names_lease, STATE.adds_data
+    needs.time, needs.lease, needs.space = needs.time or STATE.needs_time, STATE.names_lease, STATE.adds_data
     needs.version, needs.last_db, needs.writes = STATE.version, STATE.last_db, STATE.writes.count
     clear_writes(&STATE.writes)
     needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking

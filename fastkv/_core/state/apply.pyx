@@ -16,15 +16,15 @@ from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MANY_LEASES_MIN_VERSION, MAX_BYTES_PER_ENTRY, OLD_LEASES,
-    PRIVATE_DB, RECORD_HEADER_BYTES, RESULT_BYTES, SITES_MIN_VERSION, Status,
+    CommandFlag, ENTRY_HEADER_BYTES, KEY_RETENTION_MIN_VERSION, Kind, LeaseOp, MANY_LEASES_MIN_VERSION,
+    MAX_BYTES_PER_ENTRY, OLD_LEASES, PRIVATE_DB, RECORD_HEADER_BYTES, RESULT_BYTES, SITES_MIN_VERSION, Status,
 )
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.fiber cimport sort_in_steps
 from fastkv._core.internal_key cimport Key, hash_key
-from fastkv._core.limits cimport KEY_WORK, Limit, REFUSAL_BYTES
+from fastkv._core.limits cimport KEY_WORK, Limit, REFUSAL_BYTES, allowed
 from fastkv._core.log.as_user cimport User, unwrap
-from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
+from fastkv._core.log.command cimport has_client_key, is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
 from fastkv._core.record cimport record_mod_revision
@@ -34,7 +34,7 @@ from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader, has_few_effects
 from fastkv._core.state.field_timers cimport timer_deadline, timers_from
-from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
+from fastkv._core.state.idempotency cimport IdempotencyKeys, KEY_REUSED, KEY_SEEN, KeyLookup
 from fastkv._core.state.keyspace cimport KeyState, Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport (
@@ -96,6 +96,17 @@ cdef bint refuse_grant(Keyspace keys, Result* result) noexcept:
         result.payload = <const uint8_t*>keys.refusal
         result.payload_len = REFUSAL_BYTES
     result.status = Status.TOO_MANY_LEASES
+    return True
+
+
+cdef bint refuse_client_key(Table table, const Command* command, Result* result) noexcept:
+    """Set the result and return True if there is no memory for another idempotency key."""
+    cdef int64_t needed_bytes = table.idempotency_keys.bytes_with_another(table.leases.time_ms)
+    if command.kind == Kind.ENTRY_DELETE_RANGE:     # shards send these to each other, so they have a reserve
+        needed_bytes -= allowed(&table.limits, Limit.IDEMPOTENCY_MEMORY) // 16
+    if not table.exceeds(Limit.IDEMPOTENCY_MEMORY, needed_bytes):
+        return False
+    result.status, result.payload, result.payload_len = Status.OVERLOADED, <const uint8_t*>table.refusal, REFUSAL_BYTES
     return True
 
 
@@ -439,26 +450,33 @@ cdef class Table(Keyspace):
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         """Apply a command with an idempotency key. For a duplicate, return the saved result instead."""
-        cdef KeyLookup known = self.idempotency_keys.lookup(command, result)
-        if known == KEY_IS_NEW:
+        cdef IdempotencyKeys keys = self.idempotency_keys
+        cdef KeyLookup known = keys.lookup(command, result)
+        cdef bint has_retention = self.limits.version >= KEY_RETENTION_MIN_VERSION
+        cdef bint is_timed = has_retention and has_client_key(command)
+        if known == KEY_SEEN:
+            return 0
+        if known == KEY_REUSED:
+            result.status = Status.INVALID_REQUEST
+        elif has_retention and keys.may_have_evicted(command):
+            result.status = Status.SESSION_EXPIRED
+        elif not is_timed or not refuse_client_key(self, command, result):
             self.dispatch_command(operation, command, user, index, result)
             if result.status not in (Status.QUOTA_EXCEEDED, Status.MOVED, Status.NO_SLOTS):     # a retry may succeed
-                self.idempotency_keys.save(command, index, result)
-        elif known == KEY_REUSED:
-            result.status = Status.INVALID_REQUEST
-        return 0
+                keys.save(command, index, result, is_timed, self.leases.time_ms)
+        return keys.expire(self.leases.time_ms)         # last, because a command that waits for the disk starts again
 
     cdef int dispatch_command(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         cdef int changed
-        cdef bint allowed
+        cdef bint is_allowed
         if self.slots is not None and not is_served(self, operation, command, result):
             return 0
         if user != NULL:
-            allowed = self.lease_access.allows(user, operation, command)
+            is_allowed = self.lease_access.allows(user, operation, command)
             self.work += self.lease_access.work
-            if not allowed:
+            if not is_allowed:
                 result.status, result.revision = Status.PERMISSION_DENIED, self.revision
                 return 0
         if operation.decide != NULL:

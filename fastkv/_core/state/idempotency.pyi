@@ -1,7 +1,8 @@
 from collections.abc import Iterable
 
+class KeyQueue: ...
+
 class IdempotencyKeys:
-    count: int
     digest: int
     def __init__(self) -> None: ...
     def __len__(self) -> int: ...

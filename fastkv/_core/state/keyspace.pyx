@@ -17,14 +17,16 @@ from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy, memmove
 
 from fastkv._core.codes cimport (
-    CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, OLD_ENTRY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES, Status,
+    CommandFlag, FrameFlag, KEPT_TYPE_MIN_VERSION, MAX_KEYS_PER_ENTRY, OLD_ENTRY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES,
+    Status,
 )
 from fastkv._core.cursor cimport store_u64
 from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, hash_key, key_bytes
 from fastkv._core.lease_field cimport ABSOLUTE_FLAG, TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory
-from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation, Operation
+from fastkv._core.log.command cimport replaces_type
+from fastkv._core.operations cimport Argument, Change, Command, Found, KeyAccess, Mutation, Operation
 from fastkv._core.record cimport (
     is_collection, record_create_revision, record_lease, record_mod_revision, record_type, record_value, record_version,
     store_record_header, visible_bytes,
@@ -99,6 +101,15 @@ cdef inline int move_timer(Keyspace keys, Key key, const KeyState* old, uint64_t
         if deadline_ms:
             keys.changed_timers.append((timers_from(deadline_ms) + digest, key_bytes(key)))
     return 0
+
+
+cdef bint accepts_type(Keyspace keys, const Operation* operation, const Command* command, uint8_t key_type) noexcept:
+    """Return whether a command may be applied to a key that is not a string."""
+    if operation.access & KeyAccess.READS and is_collection(key_type):
+        return False
+    if operation.argument != Argument.VALUE:
+        return operation.argument == Argument.NOTHING       # a deletion
+    return key_type == command.key_type or replaces_type(command) or keys.limits.version < KEPT_TYPE_MIN_VERSION
 
 
 def scan_span(bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only):
@@ -359,8 +370,8 @@ cdef class Keyspace:
                 result.status = Status.PRECONDITION_FAILED
                 result.revision = current
                 return 0
-        if operation.access & KeyAccess.READS and old.record != NULL and record_type(old.record) and (
-                is_collection(record_type(old.record)) or operation.access & KeyAccess.KEEPS_LEASE):    # INCR or APPEND
+        if old.record != NULL and record_type(old.record) and not accepts_type(
+                self, operation, command, record_type(old.record)):
             result.status = Status.WRONG_TYPE
             return 0
         change.mutation = Mutation.KEEP

@@ -16,7 +16,7 @@ from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import Caller
 from fastkv.service.results import WriteResult
-from fastkv.wire.client import IS_IDEMPOTENCY_KEY
+from fastkv.wire.client import IS_IDEMPOTENCY_KEY, client_key
 from fastkv.wire.requests import DeleteRange
 
 Reply = Callable[[int, int, bytes], None]
@@ -85,5 +85,4 @@ def _idempotency_key(shard: str, session: tuple[int, int] | None) -> Idempotency
     if session is None or session[0] & IS_IDEMPOTENCY_KEY:
         return session
     digest = hashlib.blake2b(_PAIR.pack(*session) + shard.encode(), digest_size=16, person=b"session").digest()
-    high, low = _PAIR.unpack(digest)
-    return high | IS_IDEMPOTENCY_KEY, low
+    return client_key(digest)

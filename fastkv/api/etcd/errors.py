@@ -46,6 +46,7 @@ _BY_STATUS: dict[int, Error] = {
     Status.NO_SPACE: NO_SPACE,
     Status.QUOTA_EXCEEDED: NO_SPACE,
     Status.OVERLOADED: TOO_MANY_REQUESTS,
+    Status.SESSION_EXPIRED: TOO_MANY_REQUESTS,      # this node is too far behind to make an idempotency key
     Status.LEASE_NOT_FOUND: LEASE_NOT_FOUND,
     Status.LEASE_EXISTS: LEASE_EXISTS,
     Status.KEY_REQUIRED: KEY_NOT_FOUND,

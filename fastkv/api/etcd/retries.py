@@ -16,6 +16,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.memory_costs import TASK_BYTES
 from fastkv.service.results import Failure
+from fastkv.wire.client import node_key
 
 log = logging.getLogger(__name__)
 
@@ -31,9 +32,10 @@ MAX_TASKS = 50_000
 """The coroutines of one service on one node."""
 
 _TRANSIENT = frozenset({Status.NO_LEADER, Status.TIMEOUT, Status.OUTCOME_UNKNOWN, Status.OVERLOADED})
-_REFUSED = frozenset({Status.SHUTTING_DOWN, Status.NO_SPACE, Status.CORRUPT_STATE, Status.PERMISSION_DENIED})
+_REFUSED = frozenset(
+    {Status.SHUTTING_DOWN, Status.NO_SPACE, Status.CORRUPT_STATE, Status.PERMISSION_DENIED, Status.SESSION_EXPIRED}
+)
 """Final failures that say nothing about an earlier attempt."""
-_IDEMPOTENCY_KEY_FLAG = 1 << 63
 
 
 class CallError(Exception):
@@ -98,7 +100,7 @@ class Requests:
 
     async def once(self, submit: Submit) -> Any:
         """Return the result or `Failure` of a write, which an idempotency key applies at most once."""
-        key = secrets.randbits(63) | _IDEMPOTENCY_KEY_FLAG, secrets.randbits(64)
+        key = node_key(self.context.service.applied_index, secrets.randbits(48))
         result = await self.repeat(partial(submit, once=key))
         return Failure(Status.OUTCOME_UNKNOWN) if getattr(result, "dropped", False) else result
 

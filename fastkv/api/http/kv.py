@@ -38,7 +38,7 @@ _PREFIX_BYTES = len(b"/kv/")
 
 READ_PARAMS = ("consistency", "revision", "after", "wait", "db")
 DELETE_PARAMS = ("if_revision", "prev", "db")
-PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease")
+PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease", "replace_type")
 POST_PARAMS = ("append", "incr", "if_revision", "ttl", "lease", "db")
 
 
@@ -57,6 +57,10 @@ def put(context: Context, request: Request) -> None:
     if len(data) > LARGE_VALUE_BYTES:
         request.value = None
     write = Put(request.key, data, expiry, params.boolean("prev"), params.db(context.limits.databases))
+    if params.boolean("replace_type"):
+        if write.with_prev:
+            invalid("specify 'prev' or 'replace_type', not both")
+        write.replace_type = True
     done = request.callback(_put_with_prev_done if write.with_prev else _put_done)
     context.service.kv.write(request.caller, write, done, if_revision=if_revision, once=once)
 

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency
 from fastkv.api.http.responses import HttpError
-from fastkv.wire.client import IS_IDEMPOTENCY_KEY
+from fastkv.wire.client import client_key
 from fastkv.wire.requests import MAX_LEASE_ID, Expiry
 
 MAX_REVISION = 2**64 - 1
@@ -228,7 +228,7 @@ def idempotency_key(headers: Mapping[bytes, bytes]) -> tuple[int, int] | None:
     if not _VISIBLE.fullmatch(text):
         invalid(f"Idempotency-Key must be a single value of 1 to {MAX_IDEMPOTENCY_KEY_BYTES} visible ASCII characters")
     digest = hashlib.blake2b(text, digest_size=16, person=b"idempotency-key").digest()
-    return int.from_bytes(digest[:8], "little") | IS_IDEMPOTENCY_KEY, int.from_bytes(digest[8:], "little")
+    return client_key(digest)
 
 
 def etag_matches(value: bytes, revision: int) -> bool:

@@ -35,8 +35,10 @@ class Verb(NamedTuple):
     options: Mapping[str, Kind]
 
 
-def _put(steps: Steps, *, prev: bool = False, **fields: Any) -> Deferred[Any]:
-    return steps.get_and_set(**fields) if prev else steps.put(**fields)
+def _put(steps: Steps, *, prev: bool = False, replace_type: bool = False, **fields: Any) -> Deferred[Any]:
+    if prev and replace_type:
+        raise ValueError("put takes --prev or --replace-type, not both")
+    return steps.get_and_set(**fields) if prev else steps.put(**fields, replace_type=replace_type)
 
 
 def _delete(steps: Steps, *, key: bytes = b"", prefix: bytes | None = None, prev: bool = False) -> Deferred[Any]:
@@ -52,7 +54,7 @@ def _delete(steps: Steps, *, key: bytes = b"", prefix: bytes | None = None, prev
 EXPIRY_OPTIONS = {"ttl": Kind.TIME, "lease": Kind.INTEGER}
 VERBS = {
     "get": Verb(Steps.get, ("key",), 1, {}),
-    "put": Verb(_put, ("key", "value"), 2, {**EXPIRY_OPTIONS, "prev": Kind.FLAG}),
+    "put": Verb(_put, ("key", "value"), 2, {**EXPIRY_OPTIONS, "prev": Kind.FLAG, "replace_type": Kind.FLAG}),
     "delete": Verb(_delete, ("key",), 0, {"prefix": Kind.TEXT, "prev": Kind.FLAG}),
     "incr": Verb(Steps.incr, ("key",), 1, {"by": Kind.INTEGER, **EXPIRY_OPTIONS}),
     "append": Verb(Steps.append, ("key", "value"), 2, EXPIRY_OPTIONS),

@@ -169,7 +169,7 @@ class WritePath:
 
     def _propose(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, deadline: int) -> None:
         try:
-            if batch.needs_time or self._time.has_due_expiry:
+            if (batch.needs_time and self._machine.capabilities.time_entries) or self._time.has_due_expiry:
                 self._time.propose_time()
             first, term = self._raft.propose(batch)
         except (NotLeader, Transferring):

@@ -120,20 +120,16 @@ def test_watches_get_each_command_as_a_revision(kv, resp, etcd):
 
 
 def test_etcd_writes_return_no_head(kv, resp, etcd):
-    for key in "put", "deleted", "kept":
+    for key in "deleted", "kept":
         resp.rpush(key, *ELEMENTS)
-    assert etcd.call("KV/Put", key=b"put", value=b"v", prev_kv=True).prev_kv.value == b""
     assert pairs(etcd.call("KV/DeleteRange", key=b"deleted", prev_kv=True).prev_kvs) == [(b"deleted", b"")]
     greater = {"key": b"kept", "target": 3, "result": 1, "value": b""}
     assert not etcd.call("KV/Txn", compare=[greater]).succeeded
 
-    lease = kv.grant(600)
-    with pytest.raises(grpc.RpcError, match="wrong type"):
-        etcd.call("KV/Put", key=b"kept", ignore_value=True, lease=lease)
-    assert resp.lrange("kept", 0, -1) == ELEMENTS
-    etcd.call("KV/Put", key=b"kept", lease=lease)
-    kv.revoke(lease)
-    assert resp.keys() == [b"put"]
+    for fields in {"ignore_value": True, "lease": kv.grant(600)}, {"value": b"v", "prev_kv": True}:
+        with pytest.raises(grpc.RpcError, match="wrong type"):
+            etcd.call("KV/Put", key=b"kept", **fields)
+    assert (resp.keys(), resp.lrange("kept", 0, -1)) == ([b"kept"], ELEMENTS)
 
 
 def test_a_ttl_is_shown_and_ends_the_key(kv, resp, etcd):

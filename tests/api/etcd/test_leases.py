@@ -173,11 +173,11 @@ def test_an_election(server):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("status", [Status.PERMISSION_DENIED, Status.CORRUPT_STATE])
+@pytest.mark.parametrize("status", [Status.PERMISSION_DENIED, Status.CORRUPT_STATE, Status.SESSION_EXPIRED])
 async def test_a_rejected_retry_does_not_hide_an_unknown_outcome(status):
     results = iter([Failure(Status.OUTCOME_UNKNOWN), Failure(status)])
     config = SimpleNamespace(raft=SimpleNamespace(election_timeout_ms=60_000))
-    service = SimpleNamespace(kv=None, config=config, request_time=lambda: 0)
+    service = SimpleNamespace(kv=None, config=config, request_time=lambda: 0, applied_index=0)
     call = SimpleNamespace(caller=None, requires_leader=False, is_finished=False)
     result = await Requests(SimpleNamespace(service=service), call).once(lambda done, once: done(next(results)))
     assert result.status == Status.OUTCOME_UNKNOWN

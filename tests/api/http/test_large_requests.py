@@ -32,11 +32,11 @@ def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: st
         nonlocal iteration
         iteration += 1
 
-    def counted(*arguments: Any) -> Any:
+    def counted(*arguments: Any, **named: Any) -> Any:
         if not counts[iteration]:
             asyncio.get_running_loop().call_soon(advance)
         counts[iteration] += 1
-        return function(*arguments)
+        return function(*arguments, **named)
 
     monkeypatch.setattr(owner, name, counted)
     return counts

@@ -89,7 +89,7 @@ WRONG_WRITES = [
     (Opcode.PUT, b"", Status.INVALID_REQUEST),
     (Opcode.PUT, b"\1\0\0", Status.INVALID_REQUEST),
     (Opcode.PUT, b"\1\0\0\1k", Status.INVALID_REQUEST),
-    (Opcode.PUT, b"\1\0\x08\0k", Status.INVALID_REQUEST),
+    (Opcode.PUT, b"\1\0\x20\0k", Status.INVALID_REQUEST),
     (Opcode.PUT, b"\2\0\0\0k", Status.INVALID_REQUEST),
     (Opcode.DELETE, b"\1\0\0\0kv", Status.INVALID_REQUEST),
     (Opcode.PUT, b"\0\0\0\0v", Status.INVALID_KEY),

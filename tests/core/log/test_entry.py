@@ -52,7 +52,7 @@ def test_command_encoding_matches_the_reference(key: bytes, value: bytes, option
     decoded = decode_command(Kind.ENTRY_PUT, body)
     assert decoded == (
         Kind.ENTRY_PUT, key, value, options.get("compare"), options.get("lease"), options.get("session"),
-        options.get("db", 0), options.get("key_type", 0), 0,
+        options.get("db", 0), options.get("key_type", 0), 0, False,
     )  # fmt: skip
 
 
@@ -84,7 +84,7 @@ def test_parsing_every_truncation_matches_the_reference(body: bytes) -> None:
         (b"\x01\x00\x00\x00", Status.INVALID_REQUEST),
         (b"\xe9\xfd\x00\x00" + bytes(65_001), Status.KEY_TOO_LARGE),
         (b"\x01\x00\x00\x00k" + bytes(11), Status.VALUE_TOO_LARGE),
-        (b"\x01\x00\x08\x00k", Status.INVALID_REQUEST),
+        (b"\x01\x00\x20\x00k", Status.INVALID_REQUEST),
         (b"\x01\x00\x10\x00k\x00", Status.INVALID_REQUEST),
         (b"\x01\x00\x01\x00k", Status.INVALID_REQUEST),
     ],

@@ -146,7 +146,7 @@ def test_a_recreated_key_starts_at_version_1() -> None:
 
 @pytest.mark.parametrize("kind", [Kind.ENTRY_PUT, Kind.ENTRY_DELETE])
 @pytest.mark.parametrize(
-    "body", [b"", b"\0\0\0\0", b"\1\0\x10\0k", b"\1\0\x08\0k", b"\2\0\0\0k", b"\xe9\xfd\0\0" + bytes(65_001)]
+    "body", [b"", b"\0\0\0\0", b"\1\0\x10\0k", b"\1\0\x20\0k", b"\2\0\0\0k", b"\xe9\xfd\0\0" + bytes(65_001)]
 )
 def test_a_corrupt_entry_stops_the_node(kind: int, body: bytes) -> None:
     table, results = Table({}.get), WriteBuffer()

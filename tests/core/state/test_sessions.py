@@ -13,7 +13,7 @@ from fastkv._core.state.apply import CorruptEntry, Table
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.sessions import Sessions
 from fastkv._core.state.state_hash import hash_of
-from tests.reference.sessions import MAX_IDEMPOTENCY_KEYS
+from tests.reference.sessions import MAX_COUNTED_KEYS
 from tests.reference.state_machine import State
 
 Entry = tuple[int, bytes]
@@ -228,19 +228,19 @@ def test_reusing_an_idempotency_key_for_another_command_is_an_error(other: Entry
 def test_the_oldest_idempotency_keys_are_evicted_in_order() -> None:
     life = RestartableState()
     builder = BatchBuilder()
-    for number in range(MAX_IDEMPOTENCY_KEYS + 10):
+    for number in range(MAX_COUNTED_KEYS + 10):
         builder.append(*put(KEY, number, value=b"%d" % number))
-    life.table.apply(builder.take(), 0, MAX_IDEMPOTENCY_KEYS + 10, 1)
-    assert len(life.table.system_records()) == MAX_IDEMPOTENCY_KEYS
+    life.table.apply(builder.take(), 0, MAX_COUNTED_KEYS + 10, 1)
+    assert len(life.table.system_records()) == MAX_COUNTED_KEYS
     revision = life.table.revision
-    life.log = [(Kind.NOOP, b"")] * (MAX_IDEMPOTENCY_KEYS + 20)
+    life.log = [(Kind.NOOP, b"")] * (MAX_COUNTED_KEYS + 20)
     kept = life.apply_only([put(KEY, number, value=b"%d" % number) for number in range(10, 20)])
     assert life.table.revision == revision
     assert [struct.unpack_from("<HBBIQ", kept, at)[4] for at in range(0, 160, 16)] == list(range(11, 21))
     life.apply_only([put(KEY, number, value=b"%d" % number) for number in range(10)])
     assert life.table.revision == revision + 10
     records = life.table.system_records()
-    assert len(records) == MAX_IDEMPOTENCY_KEYS
+    assert len(records) == MAX_COUNTED_KEYS
     assert records[0][0] == (2**63 + 21).to_bytes(8, "big")  # the key of entry 20 has just made room
     assert life.table.state_hash == hash_of(state_of(life.table, b"k"), records)
 

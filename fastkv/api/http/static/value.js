@@ -369,7 +369,7 @@ export class ValuePane {
         openEditor(this.#db, key, /** @type {CollectionType} */ (type), undefined, () => this.#showWritten(key), true);
         return;
       }
-      // A put would turn a document into a string.
+      // A put stores only strings.
       const condition = over === null ? { create: true } : { remove: { value: textOf(replaced) ?? '' } };
       /** @param {string} db */
       const send = (db) => (type === 'json' ? editElement(db, key, { type, ...condition, add: { value: area.value } })

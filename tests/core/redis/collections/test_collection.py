@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from fastkv._core.codes import KeyType, Kind, Opcode
+from fastkv._core.codes import CommandFlag, KeyType, Kind, Opcode
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.collections.collection import (
@@ -184,7 +184,9 @@ REMOVALS = {
     "expiry by a command": expire_lazily,
     "expiry by the log": expire_by_the_log,
     "native delete": lambda engine: apply_native(engine, Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, b"k")),
-    "native put": lambda engine: apply_native(engine, Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"v")),
+    "native put": lambda engine: apply_native(
+        engine, Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"v", flags=CommandFlag.REPLACE_TYPE)
+    ),
     "native range delete": lambda engine: apply_native(engine, *delete_range(b"k", b"l")),
     "native transaction": lambda engine: apply_native(engine, *transaction([], [do(Opcode.DELETE, b"k")], [])),
 }
