@@ -1,6 +1,5 @@
 """Lookup of a record that is in no memtable, which reads and writes of a large store wait for."""
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,8 +9,8 @@ import pytest
 from bench.micro.data import TableState, distinct_numbers, key
 from bench.micro.measure import Measure
 from fastkv._core.state.store.lmdb_search import LmdbSearch
-from fastkv.storage.lmdb.verify import attach_search
 from tests.sim.memory_store import MemoryView
+from tests.storage.stores import checksums_of, trees_of
 
 LOOKUPS = 1000
 
@@ -27,13 +26,10 @@ def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
         data = store.open_db(b"data")
         with store.begin(write=True) as transaction, transaction.cursor(data) as cursor:
             cursor.putmulti(view.items(), append=True)
-        with store.begin() as reader:
-            fd = os.open(directory / "data.mdb", os.O_RDONLY)
-            search = LmdbSearch()
-            attach_search(search, fd, reader.id())
-            os.close(fd)
-            yield search
-            search.close()
+        search = LmdbSearch()
+        trees_of(directory / "data.mdb", checksums_of(directory / "data.mdb")).attach(search)
+        yield search
+        search.close()
 
 
 def bench_find(measure: Measure, search: LmdbSearch) -> None:

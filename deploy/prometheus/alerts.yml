@@ -280,9 +280,22 @@ groups:
           summary: "The state of {{ $labels.instance }} has diverged or is corrupt"
           description: >-
             The node has stopped serving, so that no client reads wrong data. The other nodes are not affected.
-            What to do: keep a copy of its data directory for diagnosis, then follow "Diverged state" in
-            docs/operations.md.
+            What to do: unless it is waiting for a snapshot, keep a copy of its data directory for diagnosis, then
+            follow "Diverged state" in docs/operations.md.
           runbook: "docs/failures.md#fastkvstatediffers"
+
+      - alert: FastkvStoreWasCorrupt
+        expr: >-
+          fastkv_store_last_corruption_timestamp_seconds > 0
+          and time() - fastkv_store_last_corruption_timestamp_seconds < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The store of {{ $labels.instance }} was corrupt within the last day"
+          description: >-
+            The node replaces its store by itself, and has served no corrupt data.
+            What to do: check its disk and memory, and move the node if they are faulty.
+          runbook: "docs/failures.md#fastkvstorewascorrupt"
 
       - alert: FastkvWatchesMissChanges
         expr: sum by (job) (increase(fastkv_requests_total{op="watch", code="COMPACTED"}[15m])) > 0

@@ -440,7 +440,7 @@ class StorageSettings:
     )
     verify_bytes: int = integer(
         256 * MIB, "bytes", 0, 16_384 * GIB,
-        "The largest store whose contents are verified at startup. Beyond it, only the structure is.",
+        "The largest store that is verified completely at each start. Reads are verified at any size.",
     )
     postgres: PostgresSettings = field(default_factory=PostgresSettings)
 

@@ -74,7 +74,7 @@ class Components:
         self._follow_version()
         self.follow_epoch()
         if raft.restoring:
-            self.hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
+            self.hash_checker.raise_alarm("the store was corrupt; waiting for a snapshot")
         self.admission.update(self.ticks.now)
 
     # -- creation ------------------------------------------------------------------------------------------------------
@@ -144,9 +144,7 @@ class Components:
             on_membership=self._membership_committed, on_auth_change=self.auth_changed,
             on_shard_change=self._shard_changed,
         )  # fmt: skip
-        self.snapshots = SnapshotServer(
-            store, host.transport.send, parameters, self.mark_corrupt, machine.checkpointer.flush
-        )
+        self.snapshots = SnapshotServer(store, host.transport.send, parameters, machine.checkpointer.flush)
         self.snapshots.epoch = self._applied_epoch
         self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
         self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness, self.fetch)
@@ -264,7 +262,7 @@ class Components:
         self._shard_changed()
 
     def mark_corrupt(self, reason: str) -> None:
-        """Mark the store as corrupt, and serve nothing until a snapshot replaces it."""
+        """Mark the store as corrupt, and serve nothing more."""
         self.hash_checker.raise_alarm(reason)
         self.ingress.request_wake()
 

@@ -365,7 +365,7 @@ class Node:
         self.raft.is_contended = is_contended
 
     def mark_corrupt(self, reason: str) -> None:
-        """Mark the store as corrupt, and serve nothing until a snapshot replaces it."""
+        """Mark the store as corrupt, and serve nothing more."""
         self.parts.mark_corrupt(reason)
 
     def status(self) -> NodeStatus:

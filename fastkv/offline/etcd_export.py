@@ -17,8 +17,6 @@ from itertools import count, groupby
 from pathlib import Path
 from typing import Any
 
-import lmdb
-
 from fastkv._core.codes import PRIVATE_DB
 from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.state.leases import Leases
@@ -32,8 +30,7 @@ from fastkv.storage.backup_contents import read_file_contents
 from fastkv.storage.backup_file import PART_SUFFIX, verify_backup
 from fastkv.storage.backup_format import Backup, Progress, Stage, rename_no_replace, silent_stage
 from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
-from fastkv.storage.lmdb.format import EXTENDED_TREE, NAMED_DATABASES
-from fastkv.storage.lmdb.key_trees import read_keys
+from fastkv.storage.lmdb.views import read_image
 
 _EMPTY_BUCKETS = (b"alarm", b"auth", b"authRoles", b"authUsers", b"cluster", b"members", b"members_removed")
 _PROGRESS_KEYS = 1000
@@ -81,15 +78,9 @@ def _warn_of_other_shards(source: Path) -> list[str]:
 @contextlib.contextmanager
 def _open_image(path: Path) -> Iterator[tuple[ReadRange, dict[bytes, bytes]]]:
     """Yield a reader of a backup's keys, and its system records."""
-    with lmdb.open(str(path), subdir=False, readonly=True, lock=False, max_dbs=NAMED_DATABASES) as environment:
-        with environment.begin() as transaction:
-            is_extended = transaction.get(EXTENDED_TREE) is not None
-        data, system = environment.open_db(b"data", create=False), environment.open_db(b"sessions", create=False)
-        extended = environment.open_db(EXTENDED_TREE, create=False) if is_extended else None
-        with environment.begin() as transaction:
-            typed = (pair for pair in transaction.cursor(system) if len(pair[0]) != 8)      # not a session's random ID
-            records = {key: record for key, record in typed if key[:1] in (b"A", b"L")}
-            yield lambda start, end: read_keys(transaction, data, extended, start, end, False), records
+    with read_image(path) as trees:
+        typed = (pair for pair in trees.system.entries() if len(pair[0]) != 8)      # not a session's random ID
+        yield trees.range, {key: record for key, record in typed if key[:1] in (b"A", b"L")}
 
 
 @contextlib.contextmanager

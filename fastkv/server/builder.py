@@ -20,6 +20,7 @@ from fastkv._core.debug import IS_DEBUG_BUILD
 from fastkv._core.limits import RequestLimits
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget, map_share_bytes
+from fastkv.errors import DamagedStore
 from fastkv.kv.checkpointer import IN_FLIGHT_MARGIN_BYTES, CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Host, Node, NodeParameters, Transport
@@ -97,6 +98,7 @@ class NodeBuilder:
         *,
         post_to_loop: Callable[..., object],
         on_checkpoint: Callable[[float], None],
+        on_corrupt: Callable[[DamagedStore, bool], None],
     ) -> None:
         self._config = config
         self._directory = directory
@@ -120,6 +122,7 @@ class NodeBuilder:
             max_views=limits.snapshots + config.backup.max_concurrent,      # each has a read transaction
             verify_bytes=storage.verify_bytes,
             on_checkpoint=on_checkpoint,
+            on_corrupt=on_corrupt,
             throttle=Throttle(lambda: self.log),
             mirror=copy,
         )

@@ -87,6 +87,9 @@ class NodeStats:
     store_needed_bytes: int = 0
     """An estimate of `store_bytes` after a defragmentation."""
     defragmentations: int = 0
+    scrubs: int = 0
+    last_corruption_at: float = 0.0
+    """In seconds since the Unix epoch, or 0 if the store was never replaced because it was corrupt."""
     memory_budget_bytes: int = 0
     clients_evicted: int = 0
     backup_saved_at: int = 0
@@ -193,6 +196,9 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
         databases.add_metric((str(db),), count)
     yield databases
     yield _gauge("store_bytes", "Bytes of the store on disk.", stats.store_bytes)
+    yield _counter("store_scrubs", "Completed background scans of the store for corruption.", stats.scrubs)
+    text = "Time at which the node last found its store corrupt; 0 if never."
+    yield _gauge("store_last_corruption_timestamp_seconds", text, stats.last_corruption_at)
     yield _gauge("wal_bytes", "Bytes of the write-ahead log on disk.", node.log_bytes)
     yield _gauge("disk_bytes", "Size of the data directory's file system.", stats.disk_bytes)
     yield _gauge("disk_free_bytes", "Free space in the data directory's file system.", stats.disk_free_bytes)

@@ -15,7 +15,7 @@ import socket
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import uvloop
 
@@ -29,10 +29,11 @@ from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.config.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
-from fastkv.errors import ConfigError, DataElsewhere, FastKVError
+from fastkv.errors import ConfigError, DamagedStore, DataElsewhere, FastKVError
 from fastkv.node import Addresses, Transport
 from fastkv.offline import rejoin
 from fastkv.offline.bootstrap_check import check_first_start
+from fastkv.offline.self_repair import discard_corrupt_store
 from fastkv.raft import CANDIDATE, LEADER
 from fastkv.server import fd_limit, malloc_tuning, reserved_memory, secured_data, shard_metrics, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
@@ -97,8 +98,7 @@ def run(config: NodeConfig) -> int:
         connections = fd_limit.raise_limit(config)
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
         if (status := uvloop.run(_serve(config))) == RESTART:
-            flush_logs()
-            os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+            _restart()
         return status
     except FastKVError as error:
         log.critical("%s", error, extra={"code": error.code})
@@ -109,12 +109,26 @@ def run(config: NodeConfig) -> int:
     return EXIT_FAILED
 
 
+def _restart() -> NoReturn:
+    """Replace this process with a new one that has the same command line and ID."""
+    flush_logs()
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        if fd > sys.stderr.fileno():
+            with contextlib.suppress(OSError):      # it was closed meanwhile
+                os.set_inheritable(fd, False)       # LMDB's would keep the space of a deleted store
+    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+
+
 async def _serve(config: NodeConfig) -> int:
     with DataDirectory.open(
         config.data_dir, cluster=config.cluster.name, node_id=config.node_id
     ) as directory:
         rejoin.empty_if_marked(config, directory)
-        runtime = Runtime(config, directory)
+        try:
+            runtime = Runtime(config, directory)
+        except DamagedStore as error:
+            discard_corrupt_store(config, directory, error)
+            return RESTART
         for number in signals.stop_signals():
             asyncio.get_running_loop().add_signal_handler(number, runtime.stop)
         try:
@@ -164,7 +178,9 @@ class Runtime:
             directory,
             post_to_loop=self._post,
             on_checkpoint=self._on_checkpoint,
+            on_corrupt=self._on_corrupt,
         )
+        self._last_corruption_at = directory.last_corruption_at
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
         self._lag_file, self._disk, self._history_files = parts.lag_file, parts.disk, parts.history_files
         self._memory = parts.memory
@@ -429,8 +445,22 @@ class Runtime:
                 await self.redis.settle_pops()
                 await self._scheduler.until_idle()
 
+    def _on_corrupt(self, error: DamagedStore, is_reading: bool) -> None:
+        """Restart, which verifies the store and replaces it. In the middle of a read, nothing else may run first."""
+        if is_reading:
+            self._abort(error)
+        else:
+            self.node.mark_corrupt(str(error))
+            self.stop(RESTART)
+
     def _abort(self, error: BaseException) -> None:
         """Exit immediately after an invariant violation or a disk failure. Nothing more may be acknowledged."""
+        if isinstance(error, DamagedStore):
+            log.critical("restarting to repair the store: %s", error)
+            try:
+                _restart()
+            except OSError as failure:
+                error = failure
         refused = isinstance(error, DataElsewhere)      # a startup check that had to wait for PostgreSQL
         log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
         flush_logs()
@@ -502,6 +532,8 @@ class Runtime:
             disk_bytes=self._disk.usage.total_bytes,
             disk_free_bytes=self._disk.usage.free_bytes,
             store_needed_bytes=min(self._reclaimer.needed_bytes, self.store.used_bytes),
+            scrubs=self.store.scrubber.passes,
+            last_corruption_at=self._last_corruption_at,
             defragmentations=self._reclaimer.count,
             memory_budget_bytes=self._memory.total_bytes,
             clients_evicted=self._client_memory.evicted,

@@ -4,6 +4,7 @@
 LOCK            locked (flock) while a process uses the directory; contains the process ID, for error messages
 identity.json   the owner of the data: see `identity`
 last_backup     when a backup of the cluster was last reported: see `service.backup_reports`
+last_corruption  empty; its time is when the store was last found corrupt: see `offline.self_repair`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 shard_trial.json  the requests that a first split would break: see `server.trial_recorder`
 rejoin          a marker: the next start empties the directory; see `offline.rejoin`
@@ -38,6 +39,7 @@ from fastkv.storage.lmdb.prepare import check_lmdb_version
 HISTORY_NAME = "history"
 LOCK_NAME = "LOCK"
 REJOIN_FILE = "rejoin"
+LAST_CORRUPTION_FILE = "last_corruption"
 AWAITS_SNAPSHOT_FILE = "awaits_snapshot"
 """A marker in a store directory that replaces a corrupt one: the store does not match the log until a snapshot is
 installed.
@@ -92,6 +94,12 @@ class DataDirectory:
     def awaits_snapshot(self) -> bool:
         """Whether a repair has quarantined the store, and no snapshot has replaced it yet."""
         return (self.store_path / AWAITS_SNAPSHOT_FILE).exists()
+
+    @property
+    def last_corruption_at(self) -> float:
+        """When the node last had to replace a corrupt store, in seconds since the Unix epoch; 0 if never."""
+        marker = self.path / LAST_CORRUPTION_FILE
+        return marker.stat().st_mtime if marker.exists() else 0.0
 
     def close(self) -> None:
         """Release the directory. Idempotent."""

@@ -255,6 +255,15 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
         Quiet("5m", {on("fastkv_state_alarm", "n1"): "0+0x9"}),
     ],
+    "FastkvStoreWasCorrupt": [
+        Fires(
+            "5m",
+            {on("fastkv_store_last_corruption_timestamp_seconds", "n1"): "0 0 100+0x9"},
+            {HEAD: "The store of n1 was corrupt within the last day"},
+        ),
+        Quiet("5m", {on("fastkv_store_last_corruption_timestamp_seconds", "n1"): "0+0x9"}),
+        Quiet("25h", {on("fastkv_store_last_corruption_timestamp_seconds", "n1"): "100+0x1600"}),
+    ],
     "FastkvWatchesMissChanges": [
         Fires(
             "5m",

@@ -57,7 +57,9 @@ class PostedCalls:
 
 def opened(config: NodeConfig, directory: DataDirectory, posted: PostedCalls) -> NodeBuilder:
     """Open the directory as a starting node does."""
-    return NodeBuilder(config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None)
+    return NodeBuilder(
+        config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None, on_corrupt=lambda *reported: None
+    )
 
 
 def closed(parts: NodeBuilder) -> None:

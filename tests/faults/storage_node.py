@@ -102,6 +102,7 @@ class StorageNode:
             self.directory,
             post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),
             on_checkpoint=lambda seconds: None,
+            on_corrupt=lambda *reported: None,
         )
         self.log, self.store, self.machine = parts.log, parts.store, parts.machine
         self.hard_state = self.log.recovered.hard_state

@@ -12,7 +12,6 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.state.state_hash import hash_of
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
-from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.replication.snapshots import SnapshotServer
 from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode_meta, encode_meta
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
@@ -68,21 +67,21 @@ def test_a_store_corrupted_while_open_is_not_sent(full: OpenStore, tmp_path: Pat
         assert not list((tmp_path / "one").glob("snapshots/*.image"))
 
 
-def test_a_node_with_a_corrupt_store_stops_serving(full: OpenStore, tmp_path: Path) -> None:
+def test_a_request_for_a_snapshot_reports_a_corrupt_store(full: OpenStore, tmp_path: Path) -> None:
     sent: list[bytes] = []
-    audit = HashChecker("node-1", timeout_ticks=10)
     with full:
 
         def send(to: str, frame: bytes) -> bool:
             sent.append(frame)
             return True
 
-        server = SnapshotServer(full.store, send, parameters(), audit.raise_alarm)
+        server = SnapshotServer(full.store, send, parameters())
         damage(tmp_path / "one" / "store" / "data.mdb")
         ((*_, body),) = FrameReader(1 << 20).feed(encode_snapshot_request(SnapshotRequest(1, 0, 0, 0, 1000)))
         server.handle_request("node-2", body)
         full.run_one()
-        assert "data.mdb is corrupt" in audit.alarm
+        full.run_one()
+        assert "data.mdb is corrupt" in str(full.corruptions[0][0])
         ((_, _, code, _, _),) = FrameReader(1 << 20).feed(sent[0])
         assert code == Status.KEY_NOT_FOUND, "it has none to give"
         server.close()

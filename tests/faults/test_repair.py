@@ -98,7 +98,6 @@ def test_a_corrupt_store_is_refetched_and_the_member_keeps_its_identity(cluster:
     assert odd.stop() == 0
     disk = stored_disk(odd)
     damage_store(odd)
-    refused(odd, "data.mdb is corrupt")
     before = fastkv_command("check", str(odd.data_path), status=1)
     assert {damage["part"] for damage in before["damages"]} == {"store"}
     assert before["repair"]["kind"] == "fetch"

@@ -9,8 +9,11 @@ from pathlib import Path
 from types import TracebackType
 
 from fastkv._core.state.state_hash import hash_of
+from fastkv.errors import DamagedStore
 from fastkv.kv.store import Changes, CheckpointMirror, StoreMeta
 from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, check_store
+from fastkv.storage.lmdb.views import StoreTrees, map_address
 
 MAP_BYTES = 1 << 26
 Items = dict[bytes, bytes | None]
@@ -28,10 +31,12 @@ class OpenStore:
         map_bytes: int = MAP_BYTES,
         early_map_bytes: int = 0,
         max_views: int = 64,
+        verify_bytes: int = NO_LIMIT,
         copy: CheckpointMirror | None = None,
     ) -> None:
         self.posted: queue.SimpleQueue[tuple[Callable[..., object], tuple[object, ...]]] = queue.SimpleQueue()
         self.checkpoint_seconds: list[float] = []
+        self.corruptions: list[tuple[DamagedStore, bool]] = []
         self.store = LmdbStore(
             path,
             cluster=cluster,
@@ -41,6 +46,8 @@ class OpenStore:
             post_to_loop=lambda callback, *arguments: self.posted.put((callback, arguments)),
             max_views=max_views,
             on_checkpoint=self.checkpoint_seconds.append,
+            verify_bytes=verify_bytes,
+            on_corrupt=lambda *reported: self.corruptions.append(reported),
             mirror=copy,
         )
 
@@ -82,6 +89,16 @@ class OpenStore:
             return dict(view.range(b"", b"", False))
         finally:
             view.close()
+
+
+def checksums_of(file: Path) -> StoreReport:
+    """Read any LMDB file with a store's trees. It need not have a meta record."""
+    return check_store(file, content_limit_bytes=NO_LIMIT)
+
+
+def trees_of(file: Path, found: StoreReport) -> StoreTrees:
+    """Return the trees of a file that LMDB has open."""
+    return StoreTrees(map_address(file), found.meta_page, found.checksums)
 
 
 def changes_of(applied_index: int) -> Items:

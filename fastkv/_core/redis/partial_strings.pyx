@@ -122,9 +122,11 @@ cdef class PartialStrings:
         if block != NULL:
             base = data_of(block)
         else:
-            invariant(self.table.lookup(key.at, key.nbytes, &base.at, &base.nbytes), "an edited string has no base")
+            invariant(self.table.locate(key.at, key.nbytes, &base.at, &base.nbytes), "an edited string has no base")
             base = record_value(base.at, base.nbytes)
         copied_bytes = max(0, min(nbytes, base.nbytes - offset))
+        if copied_bytes:
+            self.table.verify(base.at + offset, copied_bytes)
         copy_overlap(out, offset, nbytes, base, 0)
         memset(out + copied_bytes, 0, nbytes - copied_bytes)
         for number in range(offset // BLOCK_BYTES, (offset + nbytes + BLOCK_BYTES - 1) // BLOCK_BYTES):

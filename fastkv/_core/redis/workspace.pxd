@@ -21,6 +21,7 @@ cdef class Value:
     cdef uint64_t revision          # of the last change; the highest number if that is not applied yet
     cdef uint64_t partial_id        # if not 0, `stored` has only a length; see `Workspace.locate`
     cdef uint8_t key_type
+    cdef bint is_unverified         # a long string that `locate` has not checked for corruption
 
 
 # Return the ID of a collection with pages, or else 0.

@@ -154,11 +154,15 @@ cdef class Workspace(Pages):
             if value.partial_id:
                 value.stored = self.read_part(key, value, 0, value.stored.nbytes)
                 value.data, value.partial_id = self.borrowed, 0
+            elif value.is_unverified:
+                self.table.verify(value.stored.at, value.stored.nbytes)
         return value
 
     cdef Key read_part(self, Key key, Value value, Py_ssize_t offset, Py_ssize_t nbytes) except *:
         invariant(0 <= offset <= offset + nbytes <= value.stored.nbytes, "a part is beyond its string")
         if not value.partial_id:
+            if value.is_unverified:
+                self.table.verify(value.stored.at + offset, nbytes)
             return Key(value.stored.at + offset, nbytes)
         cdef bytes part = PyBytes_FromStringAndSize(NULL, nbytes)
         self.strings.read(key, value.partial_id, offset, part, nbytes)
@@ -535,9 +539,9 @@ cdef inline Value find_applied(Workspace workspace, Key key):
     cdef Key record
     cdef bint exists
     if workspace.no_touch and not workspace.table.is_applying:
-        exists = workspace.table.find_record(key.at, key.nbytes, &record.at, &record.nbytes)
+        exists = workspace.table.locate_record(key.at, key.nbytes, &record.at, &record.nbytes)
     else:
-        exists = workspace.table.lookup(key.at, key.nbytes, &record.at, &record.nbytes)
+        exists = workspace.table.locate(key.at, key.nbytes, &record.at, &record.nbytes)
     if workspace.read_revisions is not None:
         workspace.read_revisions[key_bytes(key)] = record_mod_revision(record.at) if exists else 0
     if not exists:
@@ -545,6 +549,9 @@ cdef inline Value find_applied(Workspace workspace, Key key):
     cdef Value value = Value.__new__(Value)
     value.stored, value.key_type = record_value(record.at, record.nbytes), record_type(record.at)
     value.lease, value.revision = record_lease(record.at), record_mod_revision(record.at)
+    value.is_unverified = workspace.should_edit(value, 0)
+    if not value.is_unverified:
+        workspace.table.verify_record(record.at, record.nbytes)
     workspace.has_found_pages |= id_of(value.key_type, value.stored) != 0
     return value
 

@@ -20,7 +20,7 @@ from fastkv._core.state.memory.memtable cimport Memtable, Record, Slot
 from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.shards.slots cimport Slots
-from fastkv._core.state.store.store_lookup cimport StoreLookup
+from fastkv._core.state.store.store_lookup cimport StoreLookup, VERIFIED_BYTES
 from fastkv._core.state.views.read_view cimport Gaps, TableView
 
 
@@ -131,14 +131,36 @@ cdef class Keyspace:
         return to_internal(db, key, key_len, &self.key_buffer)
 
     # Look up a key. Return 1 and its record (valid until the next lookup or change), or 0 if it does not exist.
-    cdef int lookup(
+    cdef inline int lookup(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
-    ) except -1
+    ) except -1:
+        return self.locate(key, key_len, record, nbytes) and self.verify_record(record[0], nbytes[0])
+
     # The same, but it does not count as a use of the key.
-    cdef int find_record(
+    cdef inline int find_record(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1:
+        return self.locate_record(key, key_len, record, nbytes) and self.verify_record(record[0], nbytes[0])
+
+    # Like those two, for a caller that may need only a part of a large record. It must `verify` what it reads beyond
+    # VERIFIED_BYTES.
+    cdef int locate(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1
-    # The lookup steps below the active memtable: first the frozen memtable, then the cache and the store.
+    cdef int locate_record(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1
+
+    # Check a part of a located record, or all of it, for corruption in the store. Return 1.
+    cdef inline int verify(self, const uint8_t* at, Py_ssize_t nbytes) except -1:
+        if self.store_lookup is not None:
+            self.store_lookup.verify(at, nbytes)
+        return 1
+
+    cdef inline int verify_record(self, const uint8_t* record, Py_ssize_t nbytes) except -1:
+        return nbytes <= VERIFIED_BYTES or self.verify(record, nbytes)
+
+    # The steps of `locate` below the active memtable: first the frozen memtable, then the cache and the store.
     cdef Record* find_frozen(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     cdef int fetch(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,

@@ -126,7 +126,7 @@ class EmptyView:
         """Return an empty iterator."""
         return iter(())
 
-    range_keys = range
+    range_small = range
 
     def close(self):
         """Do nothing."""
@@ -237,7 +237,7 @@ cdef class Keyspace:
         cdef bint blocking = self.blocking
         self.blocking = blocking and not self.can_wait()
         try:
-            return self.find_record(key, key_len, &record, &nbytes)
+            return self.locate_record(key, key_len, &record, &nbytes)
         except WouldBlock as blocked:
             self.fetch_queue.append(blocked.args[0])
             return True
@@ -277,18 +277,18 @@ cdef class Keyspace:
             self.flushing.prefetch_keys(hashes, count)
         self.cache.prefetch_keys(hashes, count)
 
-    cdef int lookup(
+    cdef int locate(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
         cdef int found
         if self.is_applying:
             raise WouldBlock(PyBytes_FromStringAndSize(<const char*>key, key_len))
-        found = Keyspace.find_record(self, key, key_len, record, nbytes)
+        found = Keyspace.locate_record(self, key, key_len, record, nbytes)
         if found and self.recency.is_recording:
             self.recency.touch(key, key_len, self.revision)
         return found
 
-    cdef int find_record(
+    cdef int locate_record(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
         cdef Record* found = self.active.find(key, key_len)
@@ -345,6 +345,7 @@ cdef class Keyspace:
             found = self.find_frozen(key, key_len)
         if found == NULL:
             if self.fetch(key, key_len, &out.record, &out.nbytes):
+                self.verify_record(out.record, out.nbytes)
                 out.digest = digest_record(key, key_len, out.record, out.nbytes)
         elif not found.deleted:
             out.record = record_bytes(found)
@@ -572,8 +573,6 @@ cdef class Keyspace:
     cdef TableView open_now(self):
         cdef TableView view = TableView(
             self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision)
-        # The store's view may already have the next checkpoint, and the lookup not yet. But `flushing` then hides every
-        # key in which they differ.
         view.store_lookup, view.gaps = self.store_lookup, self.gaps
         return view
 

@@ -175,7 +175,6 @@ class BackupServer:
 
     def _error_response(self, error: BaseException | None) -> tuple[int, bytes]:
         if isinstance(error, DamagedStore):
-            self._node.mark_corrupt(str(error))
             return Status.CORRUPT_STATE, str(error).encode()
         if isinstance(error, StreamAborted):
             return Status.KEY_NOT_FOUND, str(error).encode()

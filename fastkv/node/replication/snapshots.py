@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import Status
-from fastkv.errors import DamagedStore
 from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, Store, StoreFull
 from fastkv.model.sites import epoch_of
 from fastkv.node.interfaces import NodeParameters
@@ -45,20 +44,15 @@ MIN_FULL_TIMEOUTS, MAX_FULL_TIMEOUTS = 8, 256
 
 
 class SnapshotServer:
-    """Serves this node's snapshots to its peers.
-
-    `on_corrupt` is called if the store turns out to be corrupt. `flush` requests a checkpoint, and reports its end.
-    """
+    """Serves this node's snapshots to its peers. `flush` requests a checkpoint, and reports its end."""
 
     def __init__(
         self,
         store: Store,
         send: Send,
         parameters: NodeParameters,
-        on_corrupt: Callable[[str], None] = lambda _: None,
         flush: Flush = lambda done: done(None),
     ) -> None:
-        self._on_corrupt = on_corrupt
         self._flush = flush
         self._store = store
         self._send = send
@@ -97,9 +91,7 @@ class SnapshotServer:
 
     def _on_created(self, snapshot: Snapshot | None, error: BaseException | None) -> None:
         self._creating = False
-        if isinstance(error, DamagedStore):
-            self._on_corrupt(str(error))
-        elif error is not None:
+        if error is not None:
             log.warning("cannot create a snapshot for %s: %s", " and ".join(self._waiting), error)
         waiting, self._waiting = self._waiting, {}
         if snapshot is not None:

@@ -19,17 +19,16 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple
 
 import lmdb
 
 from fastkv.codec.record import Record, decode_record
-from fastkv.errors import StorageError
+from fastkv.errors import DamagedStore, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import StreamInfo as StreamInfo
-from fastkv.storage.lmdb.format import DATA_FILE, EXTENDED_TREE, KIND
-from fastkv.storage.lmdb.key_trees import read_keys
-from fastkv.storage.lmdb.verify import NO_LIMIT, verify
+from fastkv.storage.lmdb.format import DATA_FILE, KIND
+from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, verify
+from fastkv.storage.lmdb.views import StoreTrees, map_address
 
 IDLE_TIMEOUT_S = 60.0
 """A stream is aborted if the client does not start the download within this time."""
@@ -44,31 +43,21 @@ class StreamAborted(StorageError):
     """A stream ended early, because the store needs the space or the client did not start the download."""
 
 
-class Trees(NamedTuple):
-    """The store's trees. A transaction can use only those that were open when it began."""
-
-    data: lmdb._Database
-    extended: lmdb._Database | None
-    system: lmdb._Database
-
-
 class PinnedCheckpoint:
     """The state that a stream has pinned. `check` raises an exception once the stream is aborted."""
 
-    def __init__(self, transaction: lmdb.Transaction[bytes], trees: Trees, check: Callable[[], None]) -> None:
-        if trees.extended is None and transaction.get(EXTENDED_TREE) is not None:
-            raise StreamAborted("the store's format changed while the transfer began; retry")
-        self._transaction, self._trees, self._check = transaction, trees, check
+    def __init__(self, trees: StoreTrees, check: Callable[[], None]) -> None:
+        self._trees, self._check = trees, check
 
     def records(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Record]]:
         """Yield the internal keys in [start, end) with their records."""
-        for key, record in read_keys(self._transaction, self._trees.data, self._trees.extended, start, end, False):
+        for key, record in self._trees.range(start, end):
             self._check()
             yield key, decode_record(record)
 
     def system_record(self, key: bytes) -> bytes | None:
         """Return a system record, or None."""
-        return self._transaction.get(key, db=self._trees.system)
+        return self._trees.system.get(key)
 
 
 Encoder = Callable[[PinnedCheckpoint, Callable[[bytes], object]], None]
@@ -81,8 +70,8 @@ class LmdbStream:
     def __init__(
         self,
         environment: lmdb.Environment,
-        trees: Trees,
         post_to_loop: Callable[..., object],
+        on_corrupt: Callable[[DamagedStore], None],
         ready: Callable[[LmdbStream, BaseException | None], None],
     ) -> None:
         self.info: StreamInfo
@@ -92,7 +81,8 @@ class LmdbStream:
         self.on_end: Callable[[BaseException | None], None] = lambda error: None
         """Called once when a ready stream ends: with None on success, or StreamAborted, lmdb.Error or OSError."""
         self._environment = environment
-        self._trees = trees
+        self._file = Path(environment.path()) / DATA_FILE
+        self._on_corrupt = on_corrupt
         self._encoder: Encoder | None = None
         self._post_to_loop = post_to_loop
         self._ready = ready
@@ -142,27 +132,28 @@ class LmdbStream:
         announced = False
         try:
             with self._environment.begin() as transaction:      # pins the pages while it is open
-                self.info = self._verify(transaction)
+                found = verify(self._file, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
+                self.info = self._describe(found)
                 announced = True
                 self._post_to_loop(self._ready, self, None)
-                self._copy(transaction)
+                self._copy(transaction, found)
         except Exception as error:              # every error must reach the event loop
             failure = StreamAborted(self._abort_reason) if self._abort_reason else error
         if announced:
             self._post_to_loop(self._sent, failure)
         else:
             self._post_to_loop(self._ready, self, failure)
+        if isinstance(failure, DamagedStore):
+            self._on_corrupt(failure)
 
-    def _verify(self, transaction: lmdb.Transaction) -> StreamInfo:
-        data = Path(self._environment.path()) / DATA_FILE
-        found = verify(data, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
+    def _describe(self, found: StoreReport) -> StreamInfo:
         meta = found.meta or StoreMeta()
         cluster, _, node = found.identity.decode(errors="replace").partition("\0")
         self.content = meta, found.user_keys, cluster, node
         nbytes = found.compacted_pages * found.page_bytes
         return StreamInfo(meta.applied_index, meta.applied_term, nbytes, meta.state_hash, KIND)
 
-    def _copy(self, transaction: lmdb.Transaction[bytes]) -> None:
+    def _copy(self, transaction: lmdb.Transaction[bytes], found: StoreReport) -> None:
         try:
             receiver = self._receivers.get(timeout=IDLE_TIMEOUT_S)
         except queue.Empty:
@@ -172,9 +163,9 @@ class LmdbStream:
         if self._encoder is None:
             self._environment.copyfd(receiver.fileno(), compact=True, txn=transaction)
         else:
-            self._encode(self._encoder, transaction, receiver)
+            self._encode(self._encoder, found, receiver)
 
-    def _encode(self, encoder: Encoder, transaction: lmdb.Transaction[bytes], receiver: socket.socket) -> None:
+    def _encode(self, encoder: Encoder, found: StoreReport, receiver: socket.socket) -> None:
         sent_bytes = 0
 
         def write(chunk: bytes) -> None:
@@ -182,7 +173,8 @@ class LmdbStream:
             receiver.sendall(chunk)
             sent_bytes += len(chunk)
 
-        encoder(PinnedCheckpoint(transaction, self._trees, self._check_not_aborted), write)
+        with contextlib.closing(StoreTrees(map_address(self._file), *found.verified_pages())) as trees:
+            encoder(PinnedCheckpoint(trees, self._check_not_aborted), write)
         self.info = replace(self.info, nbytes=sent_bytes)
 
     def _check_not_aborted(self) -> None:
@@ -191,20 +183,21 @@ class LmdbStream:
 
 
 class StreamRegistry:
-    """The backup streams of one store. Use it on the event loop."""
+    """The backup streams of one store. Use it on the event loop. A stream's own thread calls `on_corrupt`."""
 
-    def __init__(self, post_to_loop: Callable[..., object]) -> None:
+    def __init__(self, post_to_loop: Callable[..., object], on_corrupt: Callable[[DamagedStore], None]) -> None:
+        self._on_corrupt = on_corrupt
         self._post_to_loop = post_to_loop
         self._streams: list[LmdbStream] = []
 
-    def begin(self, environment: lmdb.Environment, trees: Trees, done: StreamDone) -> None:
+    def begin(self, environment: lmdb.Environment, done: StreamDone) -> None:
         """Start a stream of the newest checkpoint. `done` is called on the event loop with the stream or an error."""
         self._streams = [stream for stream in self._streams if stream.is_reading]
 
         def ready(stream: LmdbStream, error: BaseException | None) -> None:
             done(stream if error is None else None, error)
 
-        stream = LmdbStream(environment, trees, self._post_to_loop, ready)
+        stream = LmdbStream(environment, self._post_to_loop, self._on_corrupt, ready)
         self._streams.append(stream)
         stream.start()
 

@@ -47,9 +47,16 @@ _TRANSACTION_OFFSET = META_OFFSET + META_BYTES - 8
 assert UNDO_OFFSET + _UNDO.size <= SECTOR_BYTES
 
 
-def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, urgent: Callable[[], bool]) -> float:
+def commit(
+    transaction: lmdb.Transaction[bytes],
+    fd: int,
+    throttle: Throttle,
+    urgent: Callable[[], bool],
+    on_written: Callable[[], object],
+) -> float:
     """Durably commit a write transaction of an environment with `sync=False`. `fd` is its data file.
 
+    `on_written` is called once LMDB has written the pages. If it raises an exception, the commit is never confirmed.
     Return the seconds that the final syncs took, which are not throttled.
     After lmdb.Error or OSError, nothing has changed. After SyncFailed, the outcome is unknown and the process must
     exit.
@@ -66,6 +73,7 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, ur
             raise OSError(failure.errno, failure.strerror) from failure
         raise
     transaction.commit()
+    on_written()
     write_back(fd, throttle, urgent)
     began = time.monotonic()
     sync_file(fd, data_only=True)

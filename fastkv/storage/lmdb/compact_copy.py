@@ -7,7 +7,6 @@ Until the rename, the copy is only a temporary file, and it is removed at the ne
 durable and have the same state, so a crash may leave either one.
 """
 
-import os
 import shutil
 import threading
 from collections.abc import Iterable, Iterator
@@ -19,6 +18,7 @@ import lmdb
 
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.fsync import sync_directory, sync_file
+from fastkv.storage.lmdb.checksums import StoreChecksums
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
     DATABASES,
@@ -79,6 +79,8 @@ class CompactCopy:
         self._data, self._system_records, self._meta = (self._environment.open_db(name) for name in DATABASES)
         with self._environment.begin(db=self._meta, write=True) as transaction:
             transaction.put(IDENTITY_KEY, identity)
+            transaction.put(META_KEY, encode_meta(StoreMeta()))
+        self._checksums = StoreChecksums.compute(self._directory / DATA_FILE)
 
     def extend(self, items: Iterable[tuple[bytes, bytes]], meta: StoreMeta, *, is_extended: bool) -> None:
         """Copy the next chunk of `items`, which are the store's keys from `position` on."""
@@ -106,19 +108,18 @@ class CompactCopy:
     def _write(self, changes: Changes, meta: StoreMeta, is_extended: bool) -> None:
         environment = self._environment
         assert environment is not None
-        if is_extended and self._extended is None:
-            self._extended = environment.open_db(EXTENDED_TREE)
         with environment.begin(write=True) as transaction:
-            keys = KeyWriter(transaction, self._data, partial(environment.open_db, EXTENDED_TREE, txn=transaction))
+            open_extended = partial(environment.open_db, EXTENDED_TREE, txn=transaction)
+            if is_extended and self._extended is None:
+                self._extended = open_extended()
+            keys = KeyWriter(transaction, self._data, open_extended)
             write_in_batches(keys.write, changes.data(), changes.urgent)
             with transaction.cursor(self._system_records) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), changes.urgent)
             transaction.put(META_KEY, encode_meta(meta, is_extended=is_extended), db=self._meta)
-        fd = os.open(self._directory / DATA_FILE, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            sync_file(fd)
-        finally:
-            os.close(fd)
+        with self._checksums.file.open("rb") as file:
+            self._checksums.follow_commit(file.fileno())
+            sync_file(file.fileno())
 
     def start_verifying(self) -> None:
         """Check the complete copy against its state hash, on a thread. It may be written meanwhile."""
@@ -135,13 +136,15 @@ class CompactCopy:
         else:
             self.is_verified = True
 
-    def replace_store(self) -> None:
-        """Rename the copy to the store's file, durably. The store must be closed."""
+    def replace_store(self) -> StoreChecksums:
+        """Rename the copy to the store's file, durably, and return its checksums. The store must be closed."""
         self._close()
         (self._directory / LOCK_FILE).rename(self._store / LOCK_FILE)       # the old one may name a transaction
         (self._directory / DATA_FILE).rename(self._store / DATA_FILE)
         sync_directory(self._store)
         self._directory.rmdir()
+        self._checksums.file = self._store / DATA_FILE
+        return self._checksums
 
     def discard(self) -> None:
         """Remove the copy, once it is no longer being verified."""

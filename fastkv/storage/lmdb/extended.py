@@ -14,11 +14,12 @@ exists only while it has entries. `lmdb_search.pyx` has the compiled lookup.
 """
 
 from collections.abc import Iterator
-from itertools import repeat
+from itertools import islice
 
 import lmdb
 
 from fastkv._core.state.store.lmdb_verify import child_digest
+from fastkv._core.state.store.mapped_tree import MappedTree
 from fastkv.storage.lmdb.page_filler import PageFiller
 
 CHUNK_BYTES = 480
@@ -26,38 +27,6 @@ ROOT = b"\0"
 FIRST_NUMBER = 1 << 63
 
 Entries = Iterator[tuple[bytes, bytes]]
-
-
-def read_entries(
-    transaction: lmdb.Transaction[bytes],
-    tree: lmdb._Database,
-    start: bytes,
-    end: bytes,
-    reverse: bool,
-    keys_only: bool = False,
-) -> Entries:
-    """Yield the entries of any tree in [start, end), ascending or descending. An empty `end` means no upper bound.
-
-    With `keys_only`, the values are not read, and appear empty.
-    """
-    cursor: lmdb.Cursor[bytes] = transaction.cursor(db=tree)
-    with cursor:
-        # The cursor's iterators are much faster than one call per step.
-        if reverse:
-            found = cursor.set_range(end) if end else False
-            found = cursor.prev() if found else cursor.last()
-            items = zip(cursor.iterprev(values=False), repeat(b"")) if keys_only else cursor.iterprev()
-            for item in items if found else ():
-                if item[0] < start:
-                    return
-                yield item
-        else:
-            found = cursor.set_range(start) if start else cursor.first()
-            items = zip(cursor.iternext(values=False), repeat(b"")) if keys_only else cursor.iternext()
-            for item in items if found else ():
-                if end and item[0] >= end:
-                    return
-                yield item
 
 
 def entry_bounds(node: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -68,12 +37,11 @@ def entry_bounds(node: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
 
 
 class TrieReader:
-    """Reads the trie in one transaction. With `keys_only`, the records appear empty."""
+    """Reads the trie. Without `large_values`, the records that have pages of their own appear empty."""
 
-    def __init__(self, transaction: lmdb.Transaction[bytes], tree: lmdb._Database, keys_only: bool = False) -> None:
-        self._transaction = transaction
+    def __init__(self, tree: MappedTree, large_values: bool = True) -> None:
         self._tree = tree
-        self._keys_only = keys_only
+        self._large_values = large_values
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Entries:
         """Yield (internal key, record) for [start, end), like `StoreView.range`."""
@@ -81,15 +49,12 @@ class TrieReader:
 
     def linked(self) -> Entries:
         """Yield (internal key, record) for the keys that are longer than one chunk."""
-        with self._transaction.cursor(db=self._tree) as cursor:
-            if not cursor.last() or cursor.key().startswith(ROOT):
-                return
-            cursor.first()
-            for entry_key in cursor.iternext(values=False):
-                if not entry_key.startswith(ROOT):
-                    return
-                if len(entry_key) > len(ROOT) + CHUNK_BYTES:
-                    yield from self._walk(cursor.value(), [entry_key[len(ROOT) : -1]], b"", b"", reverse=False)
+        root_start, root_end = entry_bounds(ROOT, b"", b"")
+        if next(self._tree.entries(root_end, b"", large_values=False), None) is None:
+            return
+        for entry_key, child in self._tree.entries(root_start, root_end, large_values=False):
+            if len(entry_key) > len(ROOT) + CHUNK_BYTES:
+                yield from self._walk(child, [entry_key[len(ROOT) : -1]], b"", b"", reverse=False)
 
     def _walk(self, node: bytes, path: list[bytes], start: bytes, end: bytes, reverse: bool) -> Entries:
         """Yield the keys below a node. `path` has the chunks that lead to it, with which each bound starts, if any."""
@@ -97,11 +62,10 @@ class TrieReader:
         first = start[at : at + CHUNK_BYTES + 1]
         last = end[at : at + CHUNK_BYTES + 1]
         low, high = entry_bounds(node, first, last)
-        for entry_key, value in read_entries(self._transaction, self._tree, low, high, reverse, self._keys_only):
+        for entry_key, value in self._tree.entries(low, high, reverse, self._large_values):
             chunk = entry_key[len(node) :]
             if len(chunk) > CHUNK_BYTES:
-                chunk = chunk[:CHUNK_BYTES]
-                child = value or self._transaction.get(entry_key, b"", db=self._tree)
+                chunk, child = chunk[:CHUNK_BYTES], value
                 child_start = start if first.startswith(chunk) else b""
                 child_end = end if last.startswith(chunk) else b""
                 child_path = [*path, chunk]
@@ -113,14 +77,12 @@ class TrieReader:
 
     def _skip_single_links(self, node: bytes, path: list[bytes]) -> bytes:
         """Descend while a node has nothing but one link, as most of a long key's do. Extend `path` accordingly."""
-        with self._transaction.cursor(db=self._tree) as cursor:
-            while cursor.set_range(node) and len(link := cursor.key()) > len(node) + CHUNK_BYTES:
-                child = cursor.value()
-                if cursor.next() and cursor.key().startswith(node):
-                    break
-                path.append(link[len(node) : -1])
-                node = child
-        return node
+        while True:
+            (link, child), *others = islice(self._tree.entries(*entry_bounds(node, b"", b""), large_values=False), 2)
+            if others or len(link) <= len(node) + CHUNK_BYTES:
+                return node
+            path.append(link[len(node) : -1])
+            node = child
 
 
 def _split(key: bytes) -> list[bytes]:

@@ -12,27 +12,25 @@ from itertools import chain
 import lmdb
 
 from fastkv._core.internal_key import db0_range, internal_key, short_key
+from fastkv._core.state.store.mapped_tree import MappedTree
 from fastkv._core.state.store.write_batches import split_by_tree
-from fastkv.storage.lmdb.extended import TrieReader, TrieWriter, read_entries
+from fastkv.storage.lmdb.extended import TrieReader, TrieWriter
 from fastkv.storage.lmdb.page_filler import PageFiller
 
 
 def read_keys(
-    transaction: lmdb.Transaction[bytes],
-    data: lmdb._Database,
-    extended: lmdb._Database | None,
-    start: bytes,
-    end: bytes,
-    reverse: bool,
-    keys_only: bool = False,
+    data: MappedTree, extended: MappedTree | None, start: bytes, end: bytes, reverse: bool, large_values: bool
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield (internal key, record) for [start, end), like `StoreView.range`. With `keys_only`, records are empty."""
+    """Yield (internal key, record) for [start, end), like `StoreView.range`.
+
+    Without `large_values`, the records that have pages of their own appear empty.
+    """
     bounds = db0_range(start, end)
-    entries = read_entries(transaction, data, *bounds, reverse, keys_only) if bounds else ()
+    entries = data.entries(*bounds, reverse, large_values) if bounds else ()
     short = (item if item[0] < b"\xff" else (internal_key(0, item[0]), item[1]) for item in entries)
     if extended is None:
         return short
-    others = TrieReader(transaction, extended, keys_only).range(start, end, reverse)
+    others = TrieReader(extended, large_values).range(start, end, reverse)
     if bounds is None:
         return others
     first = next(others, None)

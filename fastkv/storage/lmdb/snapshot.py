@@ -37,6 +37,7 @@ from xxhash import xxh3_64
 from fastkv.errors import StorageError
 from fastkv.kv.store import SnapshotInfo, SnapshotRefused, StoreFull, StoreMeta
 from fastkv.storage.fsync import SyncFailed, sync_directory, sync_file
+from fastkv.storage.lmdb.checksums import StoreChecksums
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
@@ -260,7 +261,7 @@ class LmdbIncomingSnapshot:
             raise SnapshotRefused(f"snapshot size mismatch: received {nbytes} bytes, expected {info.nbytes}")
         if digest != info.checksum:
             raise SnapshotRefused("snapshot checksum mismatch: it was corrupted in transit or on disk")
-        verify(data, content_limit_bytes=NO_LIMIT)
+        checksums = StoreChecksums.compute(data)
         meta, identity = read_meta(data)
         cluster = identity.decode(errors="replace").partition("\0")[0]
         if cluster != self._cluster:
@@ -271,6 +272,9 @@ class LmdbIncomingSnapshot:
                 f"{info.applied_index} of term {info.applied_term} was announced"
             )
         _set_identity(self._part, encode_identity(self._cluster, self._node_id))
+        with data.open("rb") as file:
+            checksums.follow_commit(file.fileno())
+        checksums.save()        # so that the installation need not read the whole store on the event loop
         reserve_lock_file(self._part, READERS)
         (self._part / INFO_FILE).unlink()
         sync_directory(self._part)

@@ -1,4 +1,4 @@
-"""Verifies the store's file at startup, on a thread, while the rest of the program is imported.
+"""Checks the store's file at startup, on a thread, while the rest of the program is imported.
 
 Each takes a few tenths of a second with a million keys, and verification does not need the GIL. It is read-only and
 runs before the directory is locked, so its result is used only if it found no corruption and the file has not changed
@@ -10,42 +10,43 @@ import threading
 from pathlib import Path
 
 from fastkv.errors import FastKVError
-from fastkv.storage.lmdb.verify import check_store, read_metas, verify
+from fastkv.storage.lmdb.checksums import StoreChecksums, check_at_start
+from fastkv.storage.lmdb.verify import read_metas
 from fastkv.storage.write_back import start_write_back
 
 _started: dict[Path, _Check] = {}
 
 
-def begin(path: Path, content_limit_bytes: int) -> None:
-    """Start verifying a file in the background. The file need not exist."""
-    _started[path] = _Check(path, content_limit_bytes)
+def begin(path: Path, verify_bytes: int) -> None:
+    """Start checking a file in the background. The file need not exist."""
+    _started[path] = _Check(path, verify_bytes)
     _started[path].start()
 
 
-def finish(path: Path, content_limit_bytes: int) -> None:
-    """Call `verify`, unless a background check has already found the file intact in its current state."""
-    check = _started.pop(path, None)
-    if check is not None:
+def finish(path: Path, verify_bytes: int) -> StoreChecksums:
+    """Call `check_at_start`, unless a background check has already found the file intact in its current state."""
+    if (check := _started.pop(path, None)) is not None:
         check.join()
-    if check is None or check.verified != _fingerprint(path):
-        verify(path, content_limit_bytes=content_limit_bytes)
+        if check.checksums is not None and check.fingerprint == _fingerprint(path):
+            return check.checksums
+    return check_at_start(path, verify_bytes)
 
 
 class _Check(threading.Thread):
-    def __init__(self, path: Path, content_limit_bytes: int) -> None:
+    def __init__(self, path: Path, verify_bytes: int) -> None:
         super().__init__(name="check", daemon=True)
         self._path = path
-        self._content_limit_bytes = content_limit_bytes
-        self.verified: object = None
-        """The fingerprint of the file, if it was found intact."""
+        self._verify_bytes = verify_bytes
+        self.fingerprint: object = None
+        self.checksums: StoreChecksums | None = None
+        """Those of the file with that fingerprint, if it was found intact."""
 
     def run(self) -> None:
         try:
             with self._path.open("rb") as file:
                 start_write_back(file.fileno())     # a killed node may have left dirty checkpoint pages
-            state = _fingerprint(self._path)
-            if not check_store(self._path, content_limit_bytes=self._content_limit_bytes).corruptions:
-                self.verified = state
+            self.fingerprint = _fingerprint(self._path)
+            self.checksums = check_at_start(self._path, self._verify_bytes)
         except (OSError, FastKVError):
             return      # `finish` hits the error again and reports it
 

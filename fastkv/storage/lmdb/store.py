@@ -16,19 +16,19 @@ import queue
 import shutil
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import closing
 from functools import partial
 from itertools import chain
 from pathlib import Path
+from typing import NoReturn
 
 import lmdb
 
 from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.store.lmdb_search import LmdbSearch
 from fastkv._core.state.store.store_lookup import Span
-from fastkv.errors import StorageError, WrongDirectory
+from fastkv.errors import DamagedStore, StorageError, WrongDirectory
 from fastkv.kv.store import (
     Changes,
     CheckpointMirror,
@@ -42,12 +42,14 @@ from fastkv.kv.store import (
 )
 from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation, startup_check
-from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry, Trees
+from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
+from fastkv.storage.lmdb.checksums import StoreChecksums, check_at_start
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.compact_copy import CompactCopy, directory_for
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space, open_error
 from fastkv.storage.lmdb.extended import TrieReader
 from fastkv.storage.lmdb.format import (
+    CORRUPT_FILE,
     DATA_FILE,
     EXTENDED_TREE,
     IDENTITY_KEY,
@@ -58,9 +60,10 @@ from fastkv.storage.lmdb.format import (
     encode_meta,
 )
 from fastkv.storage.lmdb.in_place import HolePuncher, Repacker, keep_sparse
-from fastkv.storage.lmdb.key_trees import KeyWriter, read_keys
+from fastkv.storage.lmdb.key_trees import KeyWriter
 from fastkv.storage.lmdb.pinned_snapshot import PinnedSnapshot
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
+from fastkv.storage.lmdb.scrub import PASS_PAUSE_S, Scrubber
 from fastkv.storage.lmdb.snapshot import (
     KIND,
     LmdbIncomingSnapshot,
@@ -70,9 +73,11 @@ from fastkv.storage.lmdb.snapshot import (
     read_partial_info,
     reserve_lock_file,
 )
-from fastkv.storage.lmdb.verify import attach_search, measure_keys, read_leased_keys
-from fastkv.storage.lmdb.write_batches import fetching_first, write_entries, write_in_batches
+from fastkv.storage.lmdb.verify import measure_keys, raise_corrupt, read_leased_keys
+from fastkv.storage.lmdb.views import LmdbView, SharedReader, StoreTrees, map_address
+from fastkv.storage.lmdb.write_batches import reading_first, write_entries, write_in_batches
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
+from fastkv.support.invariants import require
 
 log = logging.getLogger(__name__)
 
@@ -90,40 +95,6 @@ Done = Callable[[BaseException | None], None]
 SnapshotDone = Callable[[LmdbSnapshot | PinnedSnapshot | None, BaseException | None], None]
 
 
-class LmdbView:
-    """A consistent view of the store, backed by a read transaction. `closed` is called once, after that ends."""
-
-    def __init__(
-        self,
-        transaction: lmdb.Transaction[bytes],
-        data: lmdb._Database,
-        extended: lmdb._Database | None,
-        *,
-        closed: Callable[[], None],
-    ) -> None:
-        self._transaction: lmdb.Transaction[bytes] | None = transaction
-        self._data = data
-        self._extended = extended
-        self._closed = closed
-
-    def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """Yield each (key, record) in [start, end), ascending or descending. An empty `end` means no upper bound."""
-        assert self._transaction is not None, "the view is closed"
-        return read_keys(self._transaction, self._data, self._extended, start, end, reverse)
-
-    def range_keys(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the same as `range` with empty records, for a caller that finds the records in place."""
-        assert self._transaction is not None, "the view is closed"
-        return read_keys(self._transaction, self._data, self._extended, start, end, reverse, keys_only=True)
-
-    def close(self) -> None:
-        """End the transaction. Idempotent."""
-        if self._transaction is not None:
-            self._transaction.abort()
-            self._transaction = None
-            self._closed()
-
-
 class LmdbStore:
     """A `kv.store.Store` in its own directory.
 
@@ -134,9 +105,12 @@ class LmdbStore:
     Growing a full map ends all scans, backups and snapshots. So the map grows early from `map_bytes`, until it covers
     the file system or reaches `early_map_bytes`.
 
-    The file is verified before LMDB opens it: every tree page, and all content if the file is no larger than
-    `verify_bytes` (see `lmdb.verify`). The constructor raises DamagedStore if the file is corrupt, WrongDirectory if it
-    belongs to another node or cluster, and StorageError if it is unreadable or has an unknown format.
+    Each read is verified with `lmdb.checksums`, and `lmdb.scrub` checks the other pages. A file of up to `verify_bytes`
+    is also verified completely before LMDB opens it. `on_corrupt(error, is_reading)` is called on the loop if the open
+    store is corrupt. With `is_reading`, a read is about to raise the error, and its caller may be in any state.
+
+    The constructor raises DamagedStore if the file is corrupt, WrongDirectory if it belongs to another node or cluster,
+    and StorageError if it is unreadable or has an unknown format.
     """
 
     def __init__(
@@ -151,13 +125,13 @@ class LmdbStore:
         max_views: int = 64,
         verify_bytes: int = 1 << 40,
         on_checkpoint: Callable[[float], None] = lambda seconds: None,
+        on_corrupt: Callable[[DamagedStore, bool], None] = lambda error, is_reading: None,
         throttle: Throttle | None = None,
         mirror: CheckpointMirror | None = None,
     ) -> None:
         complete_install(path)      # if a crash interrupted one; the log has already restarted after the snapshot
         path.mkdir(parents=True, exist_ok=True)
-        if make_durable(path):
-            startup_check.finish(path / DATA_FILE, verify_bytes)
+        checksums = startup_check.finish(path / DATA_FILE, verify_bytes) if make_durable(path) else None
         self._path = path
         self.file = path / DATA_FILE
         self.write_lock = threading.Lock()
@@ -170,6 +144,7 @@ class LmdbStore:
         """The size of a replaced file whose space the file system is about to free."""
         self.repacker: Repacker | None = None
         """While this is set, each checkpoint also repacks some pages."""
+        self.scrubber = Scrubber()
         self._copy: CompactCopy | None = None
         self._pinned: list[PinnedSnapshot] = []
         self._checkpoints_running = 0
@@ -177,7 +152,10 @@ class LmdbStore:
         self._node_id = node_id
         self._post_to_loop = post_to_loop
         self._max_views = max_views
+        self._verify_bytes = verify_bytes
         self._on_checkpoint = on_checkpoint
+        self._on_corrupt = on_corrupt
+        self._loop_thread = threading.current_thread()
         self._throttle = throttle or Throttle()
         self._mirror = mirror
         self._mirror_error = ""
@@ -190,7 +168,7 @@ class LmdbStore:
         self._cover_disk()
         self._snapshot: tuple[Path, SnapshotInfo] | None = None
         self._snapshot_waiters: list[SnapshotDone] = []
-        self._streams = StreamRegistry(post_to_loop)
+        self._streams = StreamRegistry(post_to_loop, self._report_corruption)
         self.get = self.peek = LmdbSearch()
         """Looks up a key's record as of the last completed checkpoint."""
         self._fetcher = ThreadPoolExecutor(1, "fetch")
@@ -198,12 +176,12 @@ class LmdbStore:
         self._snapshot_directory = path.with_name("snapshots")
         shutil.rmtree(self._snapshot_directory, ignore_errors=True)    # snapshots do not outlive the process
         shutil.rmtree(directory_for(path), ignore_errors=True)
-        self._open()
+        self._open(checksums)
         self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="checkpoint", daemon=True)
         self._thread.start()
 
-    def _open(self) -> None:
+    def _open(self, checksums: StoreChecksums | None) -> None:
         path, readers = self._path, self._max_views + SPARE_READERS
         reserve_lock_file(path, readers)
         try:
@@ -234,19 +212,31 @@ class LmdbStore:
                 is_extended = transaction.get(EXTENDED_TREE) is not None
             self._extended = self._environment.open_db(EXTENDED_TREE) if is_extended else None
             self._meta = self._written_meta = self._open_meta(encode_identity(self._cluster, self._node_id))
+            if checksums is None or checksums.meta.transaction != self._environment.info()["last_txnid"]:
+                checksums = StoreChecksums.compute(self.file)       # the store is new
+            self._checksums, self._address = checksums, map_address(self.file)
+            checksums.pages.on_corrupt = self._fail_read
+            self._save_checksums()
         except BaseException as error:
             self._close_environment()
             if isinstance(error, lmdb.Error):
                 raise open_error(path, error) from error
             raise
-        self._renew_reader()
+        self._open_reader()
+
+    def _open_reader(self) -> None:
+        """Pin the last checkpoint for lookups and new views."""
+        transaction, checksums = self._environment.begin(), self._checksums
+        require(transaction.id() == checksums.meta.transaction, "the checksums are those of the last commit")
+        trees = StoreTrees(self._address, checksums.meta, checksums.pages, on_loop=True)
+        self._reader = SharedReader(transaction, trees)
+        trees.attach(self.get)
+        self.used_bytes, self.system_bytes = sum(trees.sizes.values()), trees.sizes[b"sessions"]
+        self._end = preallocation.pages_end(self._fd)
 
     def _renew_reader(self) -> None:
-        """Open a new read transaction, so that lookups see the latest commit."""
-        self._reader = self._environment.begin(db=self.data)
-        sizes = attach_search(self.get, self._fd, self._reader.id())
-        self.used_bytes, self.system_bytes = sum(sizes.values()), sizes[b"sessions"]
-        self._end = preallocation.pages_end(self._fd)
+        self._reader.release()
+        self._open_reader()
 
     def _open_meta(self, identity: bytes) -> StoreMeta:
         with self._environment.begin(db=self._meta_db) as transaction:
@@ -256,7 +246,7 @@ class LmdbStore:
             transaction = self._environment.begin(db=self._meta_db, write=True)
             transaction.put(IDENTITY_KEY, identity)
             transaction.put(META_KEY, encode_meta(StoreMeta()))
-            commit(transaction, self._fd, self._throttle, lambda: True)
+            commit(transaction, self._fd, self._throttle, urgent=lambda: True, on_written=lambda: None)
             return StoreMeta()
         if found != identity:
             cluster, _, node_id = found.decode(errors="replace").partition("\0")
@@ -288,33 +278,65 @@ class LmdbStore:
 
     def system_records(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield every session, idempotency key and lease as of the last completed checkpoint."""
-        with self._environment.begin(db=self._sessions_db) as transaction, transaction.cursor() as cursor:
-            yield from cursor
+        return self._reader.trees.system.entries()
 
     def leased(self) -> Iterator[tuple[bytes, int]]:
         """Yield each key that has a lease or a TTL, with its record's lease field. Reads the whole store."""
-        with self._environment.begin() as transaction:
-            yield from read_leased_keys(self._path / DATA_FILE, transaction.id())
-            linked = () if self._extended is None else TrieReader(transaction, self._extended).linked()
-            for key, record in linked:
-                if lease := int.from_bytes(record[LEASE_FIELD], "little"):
-                    yield key, lease
+        yield from read_leased_keys(self.file, self._checksums.meta, self._checksums.pages)
+        for key, record in self._linked():
+            if lease := int.from_bytes(record[LEASE_FIELD], "little"):
+                yield key, lease
 
     def measure(self, usage: Usage) -> None:
         """Add every record to `usage`. Reads all pages of the trees."""
-        with self._environment.begin() as transaction:
-            measure_keys(self.file, transaction.id(), usage)
-            if self._extended is not None:
-                usage.add_records(TrieReader(transaction, self._extended).linked())
+        measure_keys(self.file, self._checksums.meta, self._checksums.pages, usage)
+        usage.add_records(self._linked())
+
+    def _linked(self) -> Iterable[tuple[bytes, bytes]]:
+        extended = self._reader.trees.extended
+        return () if extended is None else TrieReader(extended).linked()
 
     def view(self) -> LmdbView:
-        """Return a view of the current state, which stays pinned until the view is closed."""
+        """Return a view of the last completed checkpoint, which stays pinned until the view is closed."""
         self._views += 1
-        extended = self._extended       # read first: a transaction can use only the trees that existed when it began
-        return LmdbView(self._environment.begin(db=self.data), self.data, extended, closed=self._view_closed)
+        return LmdbView(self._reader, closed=self._view_closed)
 
     def _view_closed(self) -> None:
         self._views -= 1
+
+    # -- corruption --------------------------------------------------------------------------------------------------
+
+    def _fail_read(self, page: int) -> NoReturn:
+        """Report a corrupt page, and raise DamagedStore. Any thread may call this."""
+        try:
+            raise_corrupt(self.file, self._checksums.meta.page_bytes, page)
+        except DamagedStore as error:
+            self._report_corruption(error)
+            raise
+
+    def _report_corruption(self, error: DamagedStore) -> None:
+        try:
+            self._checksums.discard()
+        finally:
+            if threading.current_thread() is self._loop_thread:
+                self._on_corrupt(error, True)
+            else:
+                self._post_to_loop(self._on_corrupt, error, False)
+
+    def _save_checksums(self) -> None:
+        if self.file.stat().st_size > self._verify_bytes:       # a start would not use those of a smaller store
+            self._checksums.save()
+
+    def _scrub(self) -> float:
+        """Verify the next part of the file, and return the seconds until the next."""
+        try:
+            with self.write_lock:
+                return self.scrubber.step(self._checksums, self._fd)
+        except DamagedStore:        # it has been reported
+            return PASS_PAUSE_S
+        except Exception as failure:        # every error must reach the event loop
+            self._post_to_loop(_raise, failure)
+            return PASS_PAUSE_S
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
@@ -351,15 +373,25 @@ class LmdbStore:
         if not can_map(self._wanted_map_bytes):
             raise StoreFull(f"cannot grow the store's map to {self._wanted_map_bytes} bytes: out of address space")
         self._unpin()
-        self._reader.abort()
+        self._reader.release()
         with self.write_lock:
             self._environment.set_mapsize(self._wanted_map_bytes)
-        self._renew_reader()
+            self._address = map_address(self.file)
+        self._open_reader()
         log.info("the store's map has grown to %d bytes", self._wanted_map_bytes)
 
     def _run(self) -> None:
         lower_io_priority()
-        while (job := self._jobs.get()) is not None:
+        scrub_at = time.monotonic() + PASS_PAUSE_S
+        while True:
+            if time.monotonic() >= scrub_at:
+                scrub_at = self._scrub() + time.monotonic()
+            try:
+                job = self._jobs.get(timeout=max(0, scrub_at - time.monotonic()))
+            except queue.Empty:
+                continue
+            if job is None:
+                return
             job()
 
     def _run_checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
@@ -369,13 +401,15 @@ class LmdbStore:
         with self.write_lock:
             try:
                 if self._mirror is not None:
-                    full_state = Changes(self._all_keys, self.system_records)
+                    trees = self._written_trees()
+                    full_state = Changes(partial(trees.range, b"", b""), trees.system.entries)
                     self._mirror.write(self._meta, full_state, changes, meta)
                 if self._mirror is None or meta != self._meta or self.repacker:     # or else it is only for the mirror
                     keep_sparse(self._environment, self._fd, used_bytes=self.used_bytes, free_bytes=free_bytes)
                     count = self._write(changes, meta)
                     if min(count * mmap.PAGESIZE, self.used_bytes) >= MANY_FREED_BYTES and not self.is_streaming():
                         self._commit_again(meta)
+                    self._save_checksums()
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
             except Exception as failure:        # every error must reach the event loop
@@ -403,14 +437,15 @@ class LmdbStore:
 
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
         """Load the full content of another store, and wait until it is durable. Call before the first checkpoint."""
-        self._write(changes, meta)
-        self._reader.abort()
+        with self.write_lock:
+            self._write(changes, meta)
+            self._save_checksums()
         self._renew_reader()
         self._meta = meta
 
-    def _all_keys(self, start: bytes = b"") -> Generator[tuple[bytes, bytes]]:
-        with self._environment.begin() as transaction:
-            yield from read_keys(transaction, self.data, self._extended, start, b"", reverse=False)
+    def _written_trees(self) -> StoreTrees:
+        """Return the trees of the last commit, which stay valid while the caller holds `write_lock`."""
+        return StoreTrees(self._address, self._checksums.meta, self._checksums.pages)
 
     def _write(self, changes: Changes, meta: StoreMeta) -> int:
         """Commit one transaction, and return the number of keys that it has changed."""
@@ -426,17 +461,19 @@ class LmdbStore:
             return extended
 
         flush = partial(write_back, self._fd, self._throttle, urgent)
+        follow_commit = partial(self._checksums.follow_commit, self._fd)
+        self._checksums.check_meta_pages(self._fd)
         transaction = self._environment.begin(write=True)
         try:
             if (repacker := self.repacker) is not None:
                 trees = [each for each in (self.data, extended) if each]
                 repacker.step(self._environment, transaction, trees, self.is_streaming)
             keys = KeyWriter(transaction, self.data, open_extended)
-            write_in_batches(fetching_first(keys.write, self.get.fetch_paths), changes.data(), urgent, flush)
+            write_in_batches(reading_first(keys.write, self.get), changes.data(), urgent, flush)
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
             transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)
-            self.last_sync_s = commit(transaction, self._fd, self._throttle, urgent)
+            self.last_sync_s = commit(transaction, self._fd, self._throttle, urgent, follow_commit)
             self._extended = extended       # only now: an aborted transaction closes a tree that it created
             self._written_meta = meta
         except BaseException:
@@ -479,7 +516,6 @@ class LmdbStore:
             self._wanted_map_bytes = 2 * self._environment.info()["map_size"]
             error = StoreFull(f"the store's map is full; growing it to {self._wanted_map_bytes} bytes")
         elif error is None:
-            self._reader.abort()
             self._renew_reader()
             self._meta = meta
             self._on_checkpoint(took_s)
@@ -521,11 +557,11 @@ class LmdbStore:
 
     def _copy_chunk(self, copy: CompactCopy) -> None:
         meta, is_extended = self._written_meta, self._extended is not None
+        trees = self._written_trees()
         if not copy.has_begun:
             copy.begin(encode_identity(self._cluster, self._node_id), max(self._wanted_map_bytes, 2 * self.used_bytes))
-            copy.follow(Changes(tuple, self.system_records), meta, is_extended=is_extended)
-        with closing(self._all_keys(copy.position or b"")) as items:
-            copy.extend(items, meta, is_extended=is_extended)
+            copy.follow(Changes(tuple, trees.system.entries), meta, is_extended=is_extended)
+        copy.extend(trees.range(copy.position or b"", b""), meta, is_extended=is_extended)
 
     def _write_copy(self, copy: CompactCopy, write: Callable[[], object]) -> None:
         try:
@@ -545,16 +581,16 @@ class LmdbStore:
         self._replace_file(copy.replace_store)
         return True
 
-    def _replace_file(self, replace: Callable[[], object]) -> None:
-        """Close the store, let `replace` put another file in its place, and open that."""
+    def _replace_file(self, replace: Callable[[], StoreChecksums]) -> None:
+        """Close the store, let `replace` put another file in its place and return its checksums, and open that."""
         with self.write_lock:
             old_file = os.dup(self._fd)
             self.released_bytes = disk_bytes(os.fstat(old_file))
-            self._reader.abort()
+            self._reader.release()
             self._close_environment()
-            replace()
+            checksums = replace()
             self._copy = None
-            self._open()
+            self._open(checksums)
         threading.Thread(target=self._release, args=(old_file, os.dup(self._fd)), name="close", daemon=True).start()
 
     def _release(self, old_file: int, new_file: int) -> None:
@@ -597,6 +633,8 @@ class LmdbStore:
         except Exception as failure:        # every error must reach the event loop
             error = failure
         self._post_to_loop(self._on_snapshot_done, created, error)
+        if isinstance(error, DamagedStore):
+            self._report_corruption(error)
 
     def _copy_snapshot(self) -> tuple[Path, SnapshotInfo] | None:
         """Write a snapshot to a file. Return None if that would take more than half of the free space."""
@@ -653,7 +691,7 @@ class LmdbStore:
         `done(stream, error)` is called on the event loop. The caller must send or close the stream. The store may abort
         it earlier if it needs the space.
         """
-        self._streams.begin(self._environment, Trees(self.data, self._extended, self._sessions_db), done)
+        self._streams.begin(self._environment, done)
 
     def partial_snapshot(self) -> SnapshotInfo | None:
         """Return the snapshot that `receive` would resume, or None."""
@@ -668,6 +706,8 @@ class LmdbStore:
                 f"the snapshot is obsolete: it ends at entry {info.applied_index}, and the store at "
                 f"{self._meta.applied_index}"
             )
+        if (corrupt := self._path / CORRUPT_FILE).exists():     # the sender's is intact, and may need the space
+            threading.Thread(target=corrupt.unlink, args=(True,), name="close", daemon=True).start()
         owner = {"cluster": self._cluster, "node_id": self._node_id}
         return LmdbIncomingSnapshot(self._path, info, **owner, post_to_loop=self._post_to_loop, throttle=self._throttle)
 
@@ -680,8 +720,12 @@ class LmdbStore:
         self._unpin()
         self.discard_copy()
         self._snapshot = None
-        self._replace_file(partial(complete_install, self._path))
+        self._replace_file(self._install_file)
         return self._meta
+
+    def _install_file(self) -> StoreChecksums:
+        complete_install(self._path)
+        return check_at_start(self.file, verify_bytes=0)
 
     def close(self) -> None:
         """Finish the current checkpoint, then close the files. Close all views first."""
@@ -700,7 +744,7 @@ class LmdbStore:
             self._snapshot_thread.join()
         self._streams.join()
         self._unpin()
-        self._reader.abort()
+        self._reader.trees.close()
         self._close_environment()
 
     def _close_environment(self) -> None:
@@ -709,3 +753,7 @@ class LmdbStore:
         self.get.close()
         self._environment.close()
         os.close(self._fd)
+
+
+def _raise(error: BaseException) -> NoReturn:
+    raise error

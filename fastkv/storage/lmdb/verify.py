@@ -5,11 +5,12 @@ written. So this module parses the file itself, and checks:
 
 1. the two meta pages, of which it uses the newer one, as LMDB would;
 2. every page of every tree, with `_core.state.store.lmdb_verify`: page kinds and numbers, bounds, key order and the
-trees' recorded counts; 3. the free list, whose pages no tree may use, because LMDB would overwrite them; 4. the
-content. The meta record has a checksum. All other records must add up to its state hash, which was written in the same
-transaction (see `_core.state.state_hash`). This detects a flipped bit in any value.
+   trees' recorded counts;
+3. the free list, whose pages no tree may use, because LMDB would overwrite them;
+4. the content. The meta record has a checksum. All other records must add up to its state hash, which was written in
+   the same transaction (see `_core.state.state_hash`). This detects a flipped bit in any value.
 
-Step 4 reads every value, so the caller limits it by file size.
+Step 4 reads every value, so the caller limits it by file size. It also yields the checksums that protect later reads.
 """
 
 import contextlib
@@ -17,15 +18,16 @@ import os
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.internal_key import internal_key
 from fastkv._core.state.capacity.usage import Usage
-from fastkv._core.state.store.lmdb_search import LmdbSearch
 from fastkv._core.state.store.lmdb_verify import PageWalk, each_leased
+from fastkv._core.state.store.page_checksums import Owner, PageChecksums
 from fastkv._core.state.system_records import load_system_state
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
@@ -51,7 +53,7 @@ SUBTREE_FLAG = 0x02
 NO_PAGE = (1 << 64) - 1
 """The root of an empty tree."""
 MIN_PAGE_BYTES, MAX_PAGE_BYTES = 512, 1 << 15
-KEY_TREES = (b"data", EXTENDED_TREE)
+KEY_TREES = {b"data": Owner.DATA_TREE, EXTENDED_TREE: Owner.EXTENDED_TREE}
 NAMES = (*KEY_TREES, b"sessions", b"meta")
 MAX_REPORTED = 3
 """The maximum number of corruptions that an error message lists."""
@@ -85,6 +87,11 @@ class Tree(NamedTuple):
     root: int
 
 
+def decode_tree(encoded: bytes) -> Tree:
+    """Decode the descriptor of a tree."""
+    return Tree._make(_TREE.unpack(encoded))
+
+
 class MetaPage(NamedTuple):
     """One of the file's two meta pages. The one with the higher transaction ID is current."""
 
@@ -116,6 +123,14 @@ class StoreReport:
     corruptions: list[Corruption] = field(default_factory=list)
     is_used: Callable[[int], bool] = field(default=lambda page: False, compare=False, repr=False)
     """Returns whether a page belongs to the checked state."""
+    meta_page: MetaPage | None = None
+    checksums: PageChecksums | None = field(default=None, compare=False, repr=False)
+
+    def verified_pages(self) -> tuple[MetaPage, PageChecksums]:
+        """Return the commit that was checked, and its checksums. The content must have been found intact."""
+        if self.meta_page is None or self.checksums is None or self.corruptions:
+            raise DamagedStore("the store is empty, or its content was not verified")
+        return self.meta_page, self.checksums
 
 
 def check_store(
@@ -157,13 +172,15 @@ def verify(
 
 
 def corruption_message(path: Path, corruptions: list[Corruption]) -> str:
-    """Return an error message that lists the corruptions and explains how to repair them."""
+    """Return an error message that lists the corruptions."""
     shown = "; ".join(f"at byte {corruption.offset} {corruption.what}" for corruption in corruptions[:MAX_REPORTED])
     more = f"; and {len(corruptions) - MAX_REPORTED} more" if len(corruptions) > MAX_REPORTED else ""
-    return (
-        f"{path} is corrupt: {shown}{more}. Nothing was changed. Run `fastkv check` on the node's data directory to "
-        "list all corruption, and `fastkv repair` to quarantine the file and repair from peers"
-    )
+    return f"{path} is corrupt: {shown}{more}; `fastkv check` lists all corruption in a data directory"
+
+
+def raise_corrupt(path: Path, page_bytes: int, page: int) -> NoReturn:
+    """Raise DamagedStore for a page that does not match its checksum."""
+    raise DamagedStore(f"{path} is corrupt: page {page}, at byte {page * page_bytes}, does not match its checksum")
 
 
 def newer_lmdb_format(path: Path) -> int:
@@ -201,34 +218,34 @@ def _lmdb_version(page: bytes) -> int:
     return 0
 
 
-def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]]:
-    """Return each internal key that has a lease or a TTL, with its lease field, as of an open read transaction.
+def read_leased_keys(path: Path, meta: MetaPage, checksums: PageChecksums) -> Iterator[tuple[bytes, int]]:
+    """Return each internal key that has a lease or a TTL, with its lease field, as of a commit that is pinned.
 
-    Keys below a link of the `extended` tree are omitted. Raises DamagedStore if a page is corrupt, or OSError.
+    Keys below a link of the `extended` tree are omitted. Reports a corrupt page to `checksums`, or raises OSError.
     """
     found = {name: WriteBuffer() for name in KEY_TREES}
-    _walk_key_trees(path, transaction, found, None)
+    _walk_key_trees(path, meta, checksums, found, None)
     short = each_leased(found[b"data"].take())
     return chain(((internal_key(0, key), lease) for key, lease in short), each_leased(found[EXTENDED_TREE].take()))
 
 
-def measure_keys(path: Path, transaction: int, usage: Usage) -> None:
+def measure_keys(path: Path, meta: MetaPage, checksums: PageChecksums, usage: Usage) -> None:
     """Add the records to `usage`, with the same omission and errors as `read_leased_keys`."""
-    _walk_key_trees(path, transaction, {}, usage)
+    _walk_key_trees(path, meta, checksums, {}, usage)
 
 
-def _walk_key_trees(path: Path, transaction: int, leased: dict[bytes, WriteBuffer], usage: Usage | None) -> None:
+def _walk_key_trees(
+    path: Path, meta: MetaPage, checksums: PageChecksums, leased: dict[bytes, WriteBuffer], usage: Usage | None
+) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        meta = _meta_of(fd, transaction)
-        walk = PageWalk(fd, meta.page_bytes, meta.last_page + 1)
+        walk = PageWalk(fd, meta.page_bytes, checksums.pages, expected=checksums)
         for name, descriptor in _items(walk, meta.main).items():
-            tree = Tree._make(_TREE.unpack(descriptor))
+            tree = decode_tree(descriptor)
             if name in KEY_TREES and tree.root != NO_PAGE:
                 walk.walk(tree.root, tree.depth, trie=name == EXTENDED_TREE, leased=leased.get(name), usage=usage)
         if walk.corruption_count:
-            corruptions = [Corruption(page * meta.page_bytes, what) for page, what in walk.corruptions()]
-            raise DamagedStore(corruption_message(path, corruptions))
+            checksums.on_corrupt(walk.corruptions()[0][0])
     finally:
         os.close(fd)
 
@@ -238,7 +255,7 @@ def read_free_pages(fd: int, transaction: int, *, freed_before: int) -> bytearra
 
     Raises DamagedStore if the list of free pages is corrupt.
     """
-    meta = _meta_of(fd, transaction)
+    meta = meta_of(fd, transaction)
     walk, is_free = PageWalk(fd, meta.page_bytes, meta.last_page + 1), bytearray(meta.last_page + 1)
     lists: list[tuple[bytes, int, bytes]] = []
     if meta.free.root != NO_PAGE:
@@ -253,37 +270,11 @@ def read_free_pages(fd: int, transaction: int, *, freed_before: int) -> bytearra
     return is_free
 
 
-def _meta_of(fd: int, transaction: int) -> MetaPage:
+def meta_of(fd: int, transaction: int) -> MetaPage:
+    """Return the meta page of one of the last two commits."""
     metas = read_metas(fd, os.fstat(fd).st_size, unconfirmed=True)
     (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
     return meta
-
-
-def attach_search(search: LmdbSearch, fd: int, transaction: int) -> dict[bytes, int]:
-    """Point `search` at the key trees of an open read transaction. Return the size of each tree. Raises OSError."""
-    nbytes = os.fstat(fd).st_size
-    meta = _meta_of(fd, transaction)
-    address, pages = _map_address(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
-    search.set_tree(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
-    trees = {name: Tree._make(_TREE.unpack(descriptor)) for name in NAMES if (descriptor := search(name)) is not None}
-    search.set_tree(address, meta.page_bytes, pages, trees[b"data"].root, trees[b"data"].depth)
-    if EXTENDED_TREE in trees:
-        search.set_extended_tree(trees[EXTENDED_TREE].root, trees[EXTENDED_TREE].depth)
-    return {
-        name: meta.page_bytes * (tree.branch_pages + tree.leaf_pages + tree.overflow_pages)
-        for name, tree in trees.items()
-    }
-
-
-def _map_address(fd: int) -> int:
-    """Return the address at which LMDB has mapped the file. LMDB maps it once, and does not expose the address."""
-    inode = os.fstat(fd).st_ino
-    with open("/proc/self/maps", encoding="utf-8", errors="replace") as maps:
-        for line in maps:
-            addresses, _, offset, _, number, *_ = line.split(maxsplit=5)
-            if int(number) == inode and not int(offset, 16):
-                return int(addresses.partition("-")[0], 16)
-    raise StorageError("LMDB has not mapped the store's file")
 
 
 def read_raw_meta(path: Path) -> bytes:
@@ -300,7 +291,7 @@ def read_raw_meta(path: Path) -> bytes:
             walk.mark(number)
         named = _items(walk, newest.main)
         root = named.get(b"meta", b"")
-        return _items(walk, Tree._make(_TREE.unpack(root))).get(META_KEY, b"") if len(root) == _TREE.size else b""
+        return _items(walk, decode_tree(root)).get(META_KEY, b"") if len(root) == _TREE.size else b""
     finally:
         os.close(fd)
 
@@ -340,7 +331,7 @@ def _read_meta(fd: int, offset: int, number: int, unconfirmed: bool) -> MetaPage
         return "there is no meta page"
     if version != VERSION:
         return f"the meta page has format version {version}, not {VERSION}"
-    found = MetaPage(0, Tree._make(_TREE.unpack(free)), Tree._make(_TREE.unpack(main)), last_page, transaction)
+    found = MetaPage(0, decode_tree(free), decode_tree(main), last_page, transaction)
     page_bytes = found.free.pad         # LMDB stores the page size in this field
     if not MIN_PAGE_BYTES <= page_bytes <= MAX_PAGE_BYTES or page_bytes & (page_bytes - 1):
         return f"the meta page has an invalid page size of {page_bytes} bytes"
@@ -382,10 +373,12 @@ class _StoreChecker:
         # Pages after `last_page` are left over from a transaction that never committed.
         in_file = -(-result.nbytes // meta.page_bytes)
         result.pages = min(in_file, meta.last_page + 1)
-        if self._pages_fd < 0:
-            walk = PageWalk(self._fd, meta.page_bytes, result.pages)
-        else:
-            walk = PageWalk(self._pages_fd, meta.page_bytes, result.pages, window_bytes=CHUNK_BYTES)
+        result.meta_page = meta
+        if self._content:
+            on_corrupt = partial(raise_corrupt, self._path, meta.page_bytes)
+            result.checksums = PageChecksums(meta.page_bytes, result.pages, on_corrupt)
+        fd, window_bytes = (self._fd, 0) if self._pages_fd < 0 else (self._pages_fd, CHUNK_BYTES)
+        walk = PageWalk(fd, meta.page_bytes, result.pages, window_bytes=window_bytes, recorded=result.checksums)
         for number in range(META_PAGES):
             walk.mark(number)
         lists: list[tuple[bytes, int, bytes]] = []
@@ -399,10 +392,10 @@ class _StoreChecker:
             if name not in NAMES or flags != SUBTREE_FLAG or len(value) != _TREE.size:
                 self._report(f"the main tree has an unknown or invalid entry {name!r}")
                 continue
-            tree = Tree._make(_TREE.unpack(value))
+            tree = decode_tree(value)
             what, is_trie = f"the tree {name.decode()}", name == EXTENDED_TREE
             if name in KEY_TREES:
-                self._walk(walk, tree, what, content=self._content, trie=is_trie)
+                self._walk(walk, tree, what, content=self._content, trie=is_trie, owner=KEY_TREES[name])
                 entries += tree.entries - (walk.links if is_trie and tree.root != NO_PAGE else 0)
             else:
                 self._walk(walk, tree, what, items=records[name], system=name == b"sessions")
@@ -424,14 +417,16 @@ class _StoreChecker:
     def _walk(
         self, walk: PageWalk, tree: Tree, what: str, *, numbers: bool = False, content: bool = False,
         trie: bool = False, items: list[tuple[bytes, int, bytes]] | None = None, system: bool = False,
+        owner: Owner = Owner.OTHER_TREE,
     ) -> None:
         expected = (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
         before = walk.corruption_count
         found = (0, 0, 0, 0)
         if tree.root != NO_PAGE:
             *counts, digest = walk.walk(
-                tree.root, tree.depth, numbers=numbers, content=content, trie=trie, items=items, system=system
-            )
+                tree.root, tree.depth, numbers=numbers, content=content, trie=trie, items=items, system=system,
+                owner=owner,
+            )  # fmt: skip
             found = (counts[0], counts[1], counts[2], counts[3])
             self._digest = (self._digest + digest) & NO_PAGE
         if found != expected and walk.corruption_count == before:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 import lmdb
 
+from fastkv._core.state.store.lmdb_search import LmdbSearch
 from fastkv._core.state.store.write_batches import take_batch
 from fastkv.kv.store import Items
 
@@ -43,21 +44,24 @@ def write_in_batches(
         write(written, deleted)
 
 
-def fetching_first(write: WriteBatch, fetch: Callable[[list[bytes]], None]) -> WriteBatch:
-    """Return a `write` that fetches the pages of each batch first, for as long as batches need the disk.
+def reading_first(write: WriteBatch, search: LmdbSearch) -> WriteBatch:
+    """Return a `write` that first verifies the pages of each batch, because LMDB might crash on a corrupt one.
 
-    A page fault would read the pages one after another, each with all pages around it.
+    For as long as batches need the disk, it also fetches them. A page fault would read the pages one after another,
+    each with all pages around it.
     """
     blocks_read = -1
 
-    def fetch_and_write(written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
+    def read_and_write(written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
         nonlocal blocks_read
+        keys = [key for key, _ in written] + deleted
         before, blocks_read = blocks_read, resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
         if blocks_read != before:
-            fetch([key for key, _ in written] + deleted)
+            search.fetch_paths(keys)
+        search.verify_paths(keys)
         write(written, deleted)
 
-    return fetch_and_write
+    return read_and_write
 
 
 def write_entries(cursor: lmdb.Cursor[bytes], written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:

@@ -131,9 +131,9 @@ def test_the_store_aborts_a_stream_if_the_disk_is_full(tmp_path: Path, monkeypat
 def test_a_stream_started_while_the_map_has_to_grow_is_aborted_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    resume, verify = threading.Event(), LmdbStream._verify
+    resume, describe = threading.Event(), LmdbStream._describe
     # Otherwise the aborted thread could exit before the store checks whether it still reads.
-    monkeypatch.setattr(LmdbStream, "_verify", lambda *arguments: resume.wait(60) and verify(*arguments))
+    monkeypatch.setattr(LmdbStream, "_describe", lambda *arguments: resume.wait(60) and describe(*arguments))
     with OpenStore(tmp_path / "store", map_bytes=6 << 20) as opened:
         opened.write(LARGE, 1)
         more: Items = {b"more %06d" % number: bytes(1000) for number in range(4000)}

@@ -84,7 +84,6 @@ def test_the_copy_is_what_was_verified(tmp_path: Path, monkeypatch: pytest.Monke
     """A checkpoint that ends between the two is not in the snapshot."""
     with OpenStore(tmp_path / "store") as opened:
         opened.checkpoint(numbered(400), META)
-        before = opened.contents()
         verify = lmdb_snapshot.verify
 
         def then_write(path: Path, **how: Any) -> StoreReport:
@@ -96,7 +95,7 @@ def test_the_copy_is_what_was_verified(tmp_path: Path, monkeypatch: pytest.Monke
 
         monkeypatch.setattr(lmdb_snapshot, "verify", then_write)
         snapshot = snapshot_of(opened)
-        assert opened.contents() == {**before, b"unseen": b"value"}
+        assert b"unseen" in opened.store.file.read_bytes()
         assert b"unseen" not in whole(snapshot)
         snapshot.close()
 
@@ -230,7 +229,7 @@ def test_a_crash_at_any_step_of_an_installation(
     opened = receiver(tmp_path)
     incoming = opened.store.receive(info)
     incoming.write(content)
-    opened.store._reader.abort()
+    opened.store._reader.release()
     opened.store._environment.close()
     with monkeypatch.context() as patched:
         for name in ("rename", "unlink"):

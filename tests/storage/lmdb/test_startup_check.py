@@ -21,7 +21,8 @@ def test_an_intact_file_is_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyP
     with OpenStore(tmp_path) as opened:
         opened.write({b"k": RECORD}, 1)
     startup_check.begin(tmp_path / DATA_FILE, NO_LIMIT)
-    monkeypatch.delattr(startup_check, "verify")
+    startup_check._started[tmp_path / DATA_FILE].join()
+    monkeypatch.delattr(startup_check, "check_at_start")
     with OpenStore(tmp_path) as opened:
         assert opened.contents() == {b"k": RECORD}
 

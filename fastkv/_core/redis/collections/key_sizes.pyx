@@ -38,7 +38,7 @@ def measure_keys(Keyspace table not None, bytes start not None, bytes end not No
         table.blocking = blocking
     cdef TableView view = table.open_now()
     try:
-        keys = Merge(view, view.revision, start, end, False)
+        keys = Merge(view, view.revision, start, end, False, MAX_HEAD_RECORD_BYTES)
         while len(found) < limit and value_bytes < MAX_VALUE_BYTES and keys.advance():
             key, key_type = to_user(keys.key, len(keys.key)), record_type(keys.record.at)
             value = record_value(keys.record.at, keys.record.nbytes)

@@ -20,7 +20,7 @@ from fastkv._core.redis.workspace cimport Value, id_of
 from fastkv._core.state.capacity.quotas cimport ALLKEYS_LRU, CLUSTER, Quotas, VOLATILE_LRU, VOLATILE_TTL
 from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
 from fastkv._core.state.digest cimport digest_bytes
-from fastkv._core.state.pages cimport collection_id
+from fastkv._core.state.pages cimport HEAD_BYTES, collection_id
 from fastkv._core.state.views.read_view cimport Merge, TableView
 
 from fastkv._core.internal_key import internal_range
@@ -127,7 +127,7 @@ cdef class Evictor:
         sweep.waited = False
         view = self.table.open_now()
         try:
-            keys = Merge(view, view.revision, sweep.position, sweep.end, False)
+            keys = Merge(view, view.revision, sweep.position, sweep.end, False, RECORD_HEADER_BYTES + HEAD_BYTES)
             for _ in range(KEYS_PER_SCAN):
                 if visited_bytes >= BYTES_PER_SCAN:
                     break

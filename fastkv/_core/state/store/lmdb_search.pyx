@@ -5,11 +5,13 @@ module finds records in place, and lets the event loop check first whether a rea
 loads the pages into the page cache (`fetch`). A short key is in the `data` tree, and any other key in the trie of the
 `extended` tree (see `storage/lmdb/extended.py`).
 
-`lmdb_verify.pyx` describes the page format, and has verified the pages that existed at startup. Page pointers are still
-bounds-checked: one that leads outside the map stops the node. The caller must hold a read transaction open, so that
-LMDB does not overwrite any reachable page.
+A result is verified with the page checksums. A leaf that is intact and in use proves that it has a key, or has none
+between two of its own, whichever pages led to it. Only other results need intact branches too. So a search reads
+unverified pages, and checks their bounds. The caller must hold a read transaction open, so that LMDB does not overwrite
+any reachable page.
 """
 
+cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport free, malloc, realloc
@@ -21,9 +23,15 @@ import mmap
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEY_BYTES
-from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport ESCAPE, Key, key_bytes, to_short
-from fastkv._core.state.store.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup
+from fastkv._core.state.memory.prefetch cimport prefetch
+from fastkv._core.state.store.page_checksums cimport DATA_TREE, EXTENDED_TREE, Owner, PageChecksums
+from fastkv._core.state.store.page_format cimport (
+    BIG, BRANCH, LEAF, LEVELS, NODE_HEADER, NO_PAGE, PAGE_HEADER, child_of, node_count, node_flags, node_key_bytes,
+    node_offset, node_value, node_value_bytes, order_of, overflow_pages, page_kind,
+)
+from fastkv._core.state.store.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup, VERIFIED_BYTES
 from fastkv._core.state.store.trie cimport (
     CHUNK_BYTES, ENTRY_KEY_BYTES, LINK_BYTES, NODE_BYTES, ROOT_BYTES, node_id_bytes,
 )
@@ -44,11 +52,6 @@ cdef extern from *:
     void read_byte "fastkv_read_byte"(const uint8_t* at) noexcept nogil
 
 cdef enum:
-    PAGE_HEADER = 16
-    NODE_HEADER = 8
-    BRANCH = 0x01
-    LEAF = 0x02
-    BIG = 0x01                      # node flag: the value is on overflow pages
     CORRUPT = -1                      # a search result in addition to those of `Search`
     READ_BEYOND = 2                 # records that a scan reads past its span to detect more results
     MINCORE_PAGES = 512                   # kernel pages per `mincore` call
@@ -56,7 +59,6 @@ cdef enum:
     MAX_READ_ROUNDS = 8             # each reads one level of the tree
     RESIDENCY_TTL_S = 8                   # how long a resident page is assumed to stay resident
 
-cdef uint64_t NO_PAGE = <uint64_t>-1
 # A store keeps the page size of the machine that created it, so its pages may be larger or smaller than the kernel's.
 cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
 
@@ -64,11 +66,28 @@ cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
 cdef struct Tree:
     uint64_t root
     int depth
+    Owner owner
 
 
 cdef struct PageRun:
     uint64_t first
     uint64_t count
+
+
+cdef enum Purpose:
+    READ                            # find a record, and verify the result
+    READ_RESIDENT                   # the same, but return ON_DISK instead of reading from disk
+    LOAD                            # read each page on the path in full: a search may skip some of its kernel pages
+    FIND_MISSING                    # return ON_DISK at the first pages that are not in memory
+    VERIFY_PATH                     # verify each page on the path
+
+
+# One search for a key.
+cdef struct Probe:
+    Purpose purpose
+    Key record                      # the result, if it is FOUND
+    PageRun missing                 # the result of FIND_MISSING
+    uint64_t[LEVELS] path           # the pages that the last search has visited
 
 
 # The state of a traversal of a Span's pages.
@@ -84,15 +103,18 @@ cdef struct Walk:
     Key* found                      # unless NULL, where to note the next key and its record
     uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
     bint prefetches                 # whether to only start reading overflow pages
+    bint verifies                   # whether the result is used, and not only the pages' residency
     int node_depth                  # the number of links followed to this node of the trie; -1 in the `data` tree
     Key trie_start                  # the span's bounds without the node's prefix; empty if unbounded
     Key trie_end
 
 
+@cython.final
 cdef class LmdbSearch(StoreLookup):
     """Looks up records by internal key as of one transaction. It finds nothing until `set_tree` is called."""
 
     cdef const uint8_t* map
+    cdef PageChecksums checksums
     cdef size_t page_bytes
     cdef uint64_t pages
     cdef Tree data
@@ -105,40 +127,43 @@ cdef class LmdbSearch(StoreLookup):
         self.map = self.seen = NULL
         self.page_bytes = 0
         self.pages = self.seen_pages = 0
-        self.data = self.extended = Tree(NO_PAGE, 0)
+        self.data.root = self.extended.root = NO_PAGE
 
     def __dealloc__(self):
         free(self.seen)
 
-    def set_tree(self, uintptr_t address, size_t page_bytes, uint64_t pages, uint64_t root, int depth):
-        """Switch to the `data` tree of `depth` levels at page `root`, in a file of `pages` pages.
+    def set_tree(self, uintptr_t address, PageChecksums checksums not None, uint64_t root, int depth):
+        """Switch to the `data` tree of `depth` levels at page `root`.
 
         The file must stay mapped at `address` until `close`.
         """
         cdef uint8_t* seen
+        cdef uint64_t pages = checksums.pages
         if pages > self.seen_pages:
             seen = <uint8_t*>realloc(self.seen, 2 * pages)
             if seen == NULL:
                 raise MemoryError(f"out of memory allocating {pages} pages")
             memset(seen + self.seen_pages, 0, 2 * pages - self.seen_pages)
             self.seen, self.seen_pages = seen, 2 * pages
-        self.map, self.page_bytes, self.pages = <uint8_t*>address, page_bytes, pages
-        self.data, self.extended = Tree(root, depth), Tree(NO_PAGE, 0)
+        self.map, self.page_bytes, self.pages = <uint8_t*>address, checksums.page_bytes, pages
+        self.checksums = checksums
+        self.data, self.extended.root = Tree(root, depth, DATA_TREE), NO_PAGE
 
     def set_extended_tree(self, uint64_t root, int depth):
         """Add the `extended` tree of the same transaction."""
-        self.extended = Tree(root, depth)
+        self.extended = Tree(root, depth, EXTENDED_TREE)
 
     def close(self):
         """Stop using the map. Later lookups find nothing."""
-        self.data = self.extended = Tree(NO_PAGE, 0)
+        self.data.root = self.extended.root = NO_PAGE
+        self.pages = 0
 
     def fetch(self, list wanted not None):
         """Read the branch, leaf and overflow pages of these keys and spans. This blocks, so call it from a thread.
 
         The tree may change concurrently, so corruption is ignored here and left for lookups to report.
         """
-        self.fetch_keys([each for each in wanted if isinstance(each, bytes)], True)
+        self.visit_keys([each for each in wanted if isinstance(each, bytes)], LOAD)
         for span in {each for each in wanted if not isinstance(each, bytes)}:
             if 0 < span.max_record_bytes < self.page_bytes:
                 # A page fault also reads the pages around it, so the values would evict the headers that are wanted.
@@ -147,13 +172,20 @@ cdef class LmdbSearch(StoreLookup):
 
     def fetch_paths(self, list keys not None):
         """Like `fetch`, but read only what LMDB needs to replace these keys: the first page of a large value."""
-        self.fetch_keys(keys, False)
+        self.visit_keys(keys, FIND_MISSING)
 
-    cdef int fetch_keys(self, list keys, bint with_values) except -1:
+    def verify_paths(self, list keys not None):
+        """Verify the pages that lead to these keys, before LMDB follows them. Only the store's writer may call this."""
+        self.visit_keys(keys, VERIFY_PATH)
+
+    cdef int visit_keys(self, list keys, Purpose purpose) except -1:
         cdef Py_ssize_t i, count = len(keys)
         cdef const uint8_t** at = <const uint8_t**>malloc(count * sizeof(uint8_t*) + 1)
         cdef Py_ssize_t* lengths = <Py_ssize_t*>malloc(count * sizeof(Py_ssize_t) + 1)
         cdef bytes key
+        cdef Probe probe
+        probe.purpose = purpose
+        memset(probe.path, 0, sizeof(probe.path))
         try:
             if at == NULL or lengths == NULL:
                 raise MemoryError(f"out of memory allocating {count} keys")
@@ -162,10 +194,16 @@ cdef class LmdbSearch(StoreLookup):
                 at[i], lengths[i] = <const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
             with nogil:
                 for i in range(count):
+                    if purpose == VERIFY_PATH:
+                        if self.locate(at[i], lengths[i], &probe) == CORRUPT:
+                            with gil:
+                                self.checksums.fail(self.corrupt_page)
+                        continue
                     if not i % PARALLEL_READS:
-                        self.read_paths(at + i, lengths + i, min(count - i, <Py_ssize_t>PARALLEL_READS), with_values)
-                    if with_values:
-                        self.touch(at[i], lengths[i])
+                        self.read_paths(
+                            at + i, lengths + i, min(count - i, <Py_ssize_t>PARALLEL_READS), purpose == LOAD)
+                    if purpose == LOAD:
+                        self.touch(at[i], lengths[i], &probe)
         finally:
             free(at)
             free(lengths)
@@ -177,14 +215,16 @@ cdef class LmdbSearch(StoreLookup):
         """Read the missing pages of these keys in parallel. A page fault would read one at a time, and all around it.
         """
         cdef PageRun[PARALLEL_READS] missing
-        cdef const uint8_t* record = NULL
-        cdef Py_ssize_t i, waiting, nbytes = 0
+        cdef Probe probe
+        cdef Py_ssize_t i, waiting
         cdef int _
+        probe.purpose = FIND_MISSING
         for _ in range(MAX_READ_ROUNDS):
             waiting = 0
             for i in range(count):
-                if self.locate(keys[i], lengths[i], &record, &nbytes, True, False, &missing[waiting]) != ON_DISK:
+                if self.locate(keys[i], lengths[i], &probe) != ON_DISK:
                     continue
+                missing[waiting] = probe.missing
                 if with_values or self.note_missing(missing[waiting].first, 1, &missing[waiting]):
                     self.prefetch(missing[waiting].first, missing[waiting].count)
                     waiting += 1
@@ -198,14 +238,16 @@ cdef class LmdbSearch(StoreLookup):
         missing[0] = PageRun(page, count)
         return not is_resident(self.map + page * self.page_bytes, count * self.page_bytes)
 
-    cdef void touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    cdef void touch(self, const uint8_t* key, Py_ssize_t key_len, Probe* probe) noexcept nogil:
         """Load every page of a record into memory."""
-        cdef const uint8_t* record = NULL
-        cdef Py_ssize_t nbytes = 0
-        cdef uint64_t page
-        if self.locate(key, key_len, &record, &nbytes, True, True, NULL) == FOUND and nbytes:
-            page = <size_t>(record - self.map) // self.page_bytes
-            self.check_pages(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
+        cdef PageRun run
+        if self.locate(key, key_len, probe) == FOUND and probe.record.nbytes:
+            run = self.pages_of(probe.record.at, probe.record.nbytes)
+            self.check_pages(run.first, run.count, 0)
+
+    cdef inline PageRun pages_of(self, const uint8_t* at, Py_ssize_t nbytes) noexcept nogil:
+        cdef uint64_t first = <size_t>(at - self.map) // self.page_bytes
+        return PageRun(first, <size_t>(at + nbytes - 1 - self.map) // self.page_bytes + 1 - first)
 
     # -- spans -------------------------------------------------------------------------------------------------------
 
@@ -230,6 +272,7 @@ cdef class LmdbSearch(StoreLookup):
         walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
         walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, 0 if blocking else current_epoch(), -1
         walk.left, walk.left_bytes, walk.max_record_bytes = max(1, span.limit), span.limit_bytes, span.max_record_bytes
+        walk.verifies = True
         walk.found = found = <Key*>malloc(2 * walk.left * sizeof(Key))
         if found == NULL:
             raise MemoryError(f"out of memory allocating {walk.left} keys")
@@ -238,7 +281,7 @@ cdef class LmdbSearch(StoreLookup):
             if result == ON_DISK:
                 raise WouldBlock(span)
             if result == CORRUPT:
-                raise AssertionError("a page of the store is corrupt")
+                self.checksums.fail(self.corrupt_page)
             end = span.end if walk.left > 0 else internal_key(0, key_bytes((walk.found - 2)[0])) + b"\0"
             if self.may_have_extended_keys(span.start, end):
                 return None
@@ -252,7 +295,7 @@ cdef class LmdbSearch(StoreLookup):
         if self.extended.root == NO_PAGE:
             return False
         walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, current_epoch(), -1
-        walk.left, walk.left_bytes, walk.max_record_bytes, walk.found = 1, 1, 0, NULL
+        walk.left, walk.left_bytes, walk.max_record_bytes, walk.found, walk.verifies = 1, 1, 0, NULL, True
         result = self.visit_trie_node(&walk, Key(<const uint8_t*>b"\0", ROOT_BYTES), borrow(start), borrow(end))
         return result == ON_DISK or result == CORRUPT or walk.left <= 0
 
@@ -264,6 +307,7 @@ cdef class LmdbSearch(StoreLookup):
         walk.reverse, walk.now, walk.node_depth = span.reverse, now, -1
         walk.left, walk.left_bytes = span.limit + READ_BEYOND, span.limit_bytes
         walk.max_record_bytes, walk.found, walk.prefetches = span.max_record_bytes, NULL, prefetches
+        walk.verifies = False
         bounds = db0_range(span.start, span.end)
         if bounds is not None and self.walk_data(walk, bounds[0], bounds[1]) == ON_DISK:
             return ON_DISK
@@ -325,8 +369,10 @@ cdef class LmdbSearch(StoreLookup):
         if found != FOUND:
             return found
         at = self.map + page * self.page_bytes
-        count = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2
-        if load_u16(at + 10) != (BRANCH if is_branch else LEAF) or load_u16(at + 12) > self.page_bytes:
+        if walk.verifies and not self.checksums.matches(page, at):
+            return self.report_corrupt(page)
+        count = node_count(at)
+        if page_kind(at) != (BRANCH if is_branch else LEAF) or PAGE_HEADER + 2 * count > <Py_ssize_t>self.page_bytes:
             return CORRUPT
         if not walk.reverse:
             first = self.search_page(at, walk.start, walk.start_len, is_branch, &equal)
@@ -345,8 +391,8 @@ cdef class LmdbSearch(StoreLookup):
 
     cdef int visit_record(self, Walk* walk, const uint8_t* leaf, const uint8_t* node) noexcept nogil:
         """Count one record and return a result like `visit`. The first record past the range is also read."""
-        cdef Py_ssize_t nbytes = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
-        cdef const uint8_t* value = node + NODE_HEADER + load_u16(node + 6)
+        cdef Py_ssize_t nbytes = node_value_bytes(node)
+        cdef const uint8_t* value = node_value(node)
         cdef bint below = order_of(node, walk.start, walk.start_len) < 0
         cdef bint above = walk.end_len and order_of(node, walk.end, walk.end_len) >= 0
         cdef const uint8_t* key = node + NODE_HEADER
@@ -354,25 +400,27 @@ cdef class LmdbSearch(StoreLookup):
         cdef int found
         if above if walk.reverse else below:
             return FOUND
-        if walk.node_depth >= 0 and not below and not above and load_u16(node + 6) == node_id_bytes(key) + LINK_BYTES:
+        if walk.node_depth >= 0 and not below and not above and node_key_bytes(node) == node_id_bytes(key) + LINK_BYTES:
             if nbytes != NODE_BYTES or value + NODE_BYTES > leaf + self.page_bytes:
                 return CORRUPT
             return self.follow_link(walk, key + node_id_bytes(key), value)
         nbytes = min(nbytes, walk.max_record_bytes)
-        if nbytes and load_u16(node + 4) & BIG:
+        if nbytes and node_flags(node) & BIG:
             if value + 8 > leaf + self.page_bytes:
                 return CORRUPT
-            page, count = load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1
+            page, count = load_u64(value), overflow_pages(nbytes, self.page_bytes)
             found = self.prefetch(page, count) if walk.prefetches else self.check_pages(page, count, walk.now)
             if found != FOUND:
                 return found
+            if walk.verifies and not (below or above or self.are_intact(page, count)):
+                return CORRUPT
             value = self.map + page * self.page_bytes + PAGE_HEADER
         elif value + nbytes > leaf + self.page_bytes:
             return CORRUPT
         if below or above:
             return NO_RECORD
         if walk.found != NULL:
-            walk.found[0], walk.found[1] = Key(key, load_u16(node + 6)), Key(value, nbytes)
+            walk.found[0], walk.found[1] = Key(key, node_key_bytes(node)), Key(value, nbytes)
             walk.found += 2
         walk.left -= 1
         walk.left_bytes -= nbytes
@@ -405,89 +453,111 @@ cdef class LmdbSearch(StoreLookup):
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
     ) except -1 nogil:
-        cdef int found = self.locate(key, key_len, record, nbytes, wait, False, NULL)
+        cdef Probe probe
+        probe.purpose = READ if wait else READ_RESIDENT
+        cdef int found = self.locate(key, key_len, &probe)
         if found == CORRUPT:
             with gil:
-                raise AssertionError(f"page {self.corrupt_page} of the store is corrupt or points to a corrupt page")
+                self.checksums.fail(self.corrupt_page)
+        if found == FOUND:
+            record[0], nbytes[0] = probe.record.at, probe.record.nbytes
         return found
 
-    cdef int locate(
-        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
-        bint load_pages, PageRun* missing,
-    ) noexcept nogil:
-        """Search like `find`, but on corruption set `corrupt_page` and return CORRUPT.
+    cdef int verify(self, const uint8_t* at, Py_ssize_t nbytes) except -1:
+        if not nbytes or <uintptr_t>at - <uintptr_t>self.map >= self.pages * self.page_bytes:
+            return 0
+        cdef PageRun run = self.pages_of(at, nbytes)
+        return 0 if self.are_intact(run.first, run.count) else self.checksums.fail(self.corrupt_page)
 
-        With `load_pages`, read each page on the path in full: a search alone may skip some of its kernel pages.
-        With `missing`, return ON_DISK at the first pages that are not in memory, and note them there.
-        """
+    cdef int locate(self, const uint8_t* key, Py_ssize_t key_len, Probe* probe) noexcept nogil:
+        """Search like `find`, but on corruption set `corrupt_page` and return CORRUPT."""
         cdef Key short = to_short(key, key_len), node_id = Key(<const uint8_t*>b"\0", ROOT_BYTES)
         cdef uint8_t[ENTRY_KEY_BYTES] entry_key
         cdef Py_ssize_t length
         cdef int found
         if short.at != NULL:
-            return self.search_tree(self.data, short.at, short.nbytes, record, nbytes, wait, load_pages, missing)
+            return self.search_tree(self.data, short.at, short.nbytes, probe)
         while key_len > CHUNK_BYTES:
             length = join(entry_key, node_id, key, CHUNK_BYTES)
             entry_key[length] = 0
-            found = self.search_tree(
-                self.extended, entry_key, length + 1, &node_id.at, &node_id.nbytes, wait, load_pages, missing)
+            found = self.search_tree(self.extended, entry_key, length + 1, probe)
             if found != FOUND:
                 return found
+            node_id = probe.record
             if node_id.nbytes != NODE_BYTES:
-                return self.report_corrupt(<size_t>(node_id.at - self.map) // self.page_bytes)
+                return self.report_corrupt(self.pages_of(node_id.at, 1).first)
             key += CHUNK_BYTES
             key_len -= CHUNK_BYTES
         length = join(entry_key, node_id, key, key_len)
-        return self.search_tree(self.extended, entry_key, length, record, nbytes, wait, load_pages, missing)
+        return self.search_tree(self.extended, entry_key, length, probe)
 
-    cdef int search_tree(
-        self, Tree tree, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
-        bint load_pages, PageRun* missing,
-    ) noexcept nogil:
+    cdef int search_tree(self, Tree tree, const uint8_t* key, Py_ssize_t key_len, Probe* probe) noexcept nogil:
         """Search one tree for an entry, like `locate`."""
-        cdef uint64_t count, page = tree.root
-        cdef const uint8_t* at
-        cdef const uint8_t* node
-        cdef bint equal = False, is_branch
+        cdef uint64_t page = tree.root
+        cdef const uint8_t* at = NULL
+        cdef const uint8_t* node = NULL
+        cdef bint equal = False, is_branch, verifies, is_read = probe.purpose in (READ, READ_RESIDENT)
         cdef int level
-        cdef uint8_t now = 0 if wait else current_epoch()
+        cdef uint8_t now = current_epoch() if probe.purpose == READ_RESIDENT else 0
         if page == NO_PAGE:
             return NO_RECORD
         for level in range(tree.depth):
             is_branch = level + 1 < tree.depth
             if page >= self.pages:
                 return self.report_corrupt(page)
-            if not wait and self.seen[page] != now and not self.pages_resident(page, 1, now):
+            if now and self.seen[page] != now and not self.pages_resident(page, 1, now):
                 return ON_DISK
-            if missing != NULL and self.note_missing(page, 1, missing):
+            if probe.purpose == FIND_MISSING and self.note_missing(page, 1, &probe.missing):
                 return ON_DISK
-            if load_pages:
+            if probe.purpose == LOAD:
                 self.check_pages(page, 1, 0)
             at = self.map + page * self.page_bytes
-            if load_u64(at) != page or load_u16(at + 10) != (BRANCH if is_branch else LEAF):
+            # This comes before the search: reading a cold page in order is faster than jumping around in it.
+            verifies = not is_branch if is_read else probe.purpose == VERIFY_PATH and probe.path[level] != page
+            if verifies and not self.checksums.matches(page, at):
+                return self.report_corrupt(page)
+            probe.path[level] = page
+            if load_u64(at) != page or page_kind(at) != (BRANCH if is_branch else LEAF):
                 return self.report_corrupt(page)
             node = self.search_page(at, key, key_len, is_branch, &equal)
             if node == NULL:
                 return self.report_corrupt(page)
             if is_branch:
                 page = child_of(node)
-        if not equal:
-            return NO_RECORD
-        nbytes[0] = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
-        record[0] = node + NODE_HEADER + key_len
-        if load_u16(node + 4) & BIG:
-            page = load_u64(record[0])
-            if page >= self.pages or PAGE_HEADER + nbytes[0] > <Py_ssize_t>((self.pages - page) * self.page_bytes):
-                return self.report_corrupt(page)
-            count = (PAGE_HEADER + nbytes[0] - 1) // self.page_bytes + 1
-            if not wait and not self.pages_resident(page, count, now):
-                return ON_DISK
-            if missing != NULL and self.note_missing(page, count, missing):
-                return ON_DISK
-            record[0] = self.map + page * self.page_bytes + PAGE_HEADER
-        elif record[0] + nbytes[0] > at + self.page_bytes:
-            return self.report_corrupt(page)
+        if is_read and (self.checksums.owner(page) != tree.owner or not (equal or surrounds(at, node, key, key_len))):
+            for level in range(tree.depth - 1):
+                if not self.are_intact(probe.path[level], 1):
+                    return CORRUPT
+        return self.read_value(page, node, now, probe) if equal else NO_RECORD
+
+    cdef int read_value(self, uint64_t leaf, const uint8_t* node, uint8_t now, Probe* probe) noexcept nogil:
+        """Set the probe's record to the value of a leaf's node, and return a result like `locate`."""
+        cdef const uint8_t* end = self.map + (leaf + 1) * self.page_bytes
+        cdef Py_ssize_t nbytes = node_value_bytes(node)
+        probe.record = Key(node_value(node), nbytes)
+        if not node_flags(node) & BIG:
+            return FOUND if probe.record.at + nbytes <= end else self.report_corrupt(leaf)
+        if probe.record.at + 8 > end:
+            return self.report_corrupt(leaf)
+        cdef uint64_t page = load_u64(probe.record.at), count = overflow_pages(nbytes, self.page_bytes)
+        if page >= self.pages or count > self.pages - page:
+            return self.report_corrupt(leaf)
+        if now and not self.pages_resident(page, count, now):
+            return ON_DISK
+        if probe.purpose == FIND_MISSING and self.note_missing(page, count, &probe.missing):
+            return ON_DISK
+        count = overflow_pages(min(nbytes, <Py_ssize_t>VERIFIED_BYTES), self.page_bytes)
+        if probe.purpose not in (LOAD, FIND_MISSING) and not self.are_intact(page, count):
+            return CORRUPT
+        probe.record.at = self.map + page * self.page_bytes + PAGE_HEADER
         return FOUND
+
+    cdef bint are_intact(self, uint64_t first, uint64_t count) noexcept nogil:
+        """Return whether these pages match their checksums. If not, set `corrupt_page`."""
+        cdef uint64_t page = self.checksums.find_mismatch(self.map, first, count)
+        if page != NO_PAGE:
+            self.report_corrupt(page)
+        return page == NO_PAGE
 
     cdef int report_corrupt(self, uint64_t page) noexcept nogil:
         self.corrupt_page = page
@@ -513,7 +583,7 @@ cdef class LmdbSearch(StoreLookup):
 
         The first key of a branch page is ignored and sorts below all keys. Returns NULL if the page is corrupt.
         """
-        cdef Py_ssize_t low = is_branch, high = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2, middle
+        cdef Py_ssize_t low = is_branch, high = node_count(at), middle
         cdef const uint8_t* node
         cdef int order
         equal[0] = False
@@ -521,6 +591,9 @@ cdef class LmdbSearch(StoreLookup):
             return NULL
         while low < high:
             middle = (low + high) // 2
+            if is_branch:       # both nodes that the next step may compare; a leaf has just been read in full
+                prefetch(at + node_offset(at, (low + middle) // 2))
+                prefetch(at + node_offset(at, (middle + high) // 2))
             node = self.node_at(at, middle)
             if node == NULL:
                 return NULL
@@ -534,10 +607,10 @@ cdef class LmdbSearch(StoreLookup):
                 high = middle
         return self.node_at(at, max(low - 1, 0))
 
-    cdef const uint8_t* node_at(self, const uint8_t* at, Py_ssize_t position) noexcept nogil:
+    cdef inline const uint8_t* node_at(self, const uint8_t* at, Py_ssize_t position) noexcept nogil:
         """Return a node of a page, or NULL if its key extends outside the page."""
-        cdef size_t offset = load_u16(at + PAGE_HEADER + 2 * position)
-        if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
+        cdef size_t offset = node_offset(at, position)
+        if offset + NODE_HEADER > self.page_bytes or node_value(at + offset) > at + self.page_bytes:
             return NULL
         return at + offset
 
@@ -593,14 +666,13 @@ cdef inline Key after_chunk(Key bound, const uint8_t* chunk) noexcept nogil:
     return Key(bound.at, 0)
 
 
-cdef inline uint64_t child_of(const uint8_t* node) noexcept nogil:
-    return load_u16(node) | <uint64_t>load_u16(node + 2) << 16 | <uint64_t>load_u16(node + 4) << 32
-
-
-cdef inline int order_of(const uint8_t* node, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    """Compare the node's key with `key`, like memcmp."""
-    cdef int order = memcmp(node + NODE_HEADER, key, min(<Py_ssize_t>load_u16(node + 6), key_len))
-    return order if order else (load_u16(node + 6) > key_len) - (load_u16(node + 6) < key_len)
+cdef inline bint surrounds(
+    const uint8_t* leaf, const uint8_t* found, const uint8_t* key, Py_ssize_t key_len,
+) noexcept nogil:
+    """Return whether a leaf has keys on both sides of a missing one. `found` is the result of `search_page`."""
+    if found == leaf + node_offset(leaf, node_count(leaf) - 1):
+        return False
+    return found != leaf + node_offset(leaf, 0) or order_of(found, key, key_len) < 0
 
 
 cdef uint8_t current_epoch() noexcept nogil:

@@ -4,14 +4,6 @@ This LMDB format has no checksums, and LMDB trusts its pages: a corrupt pointer 
 file from disk, this module therefore reads every page of its trees (see `page_reader`). It checks the page number and
 type, the node offsets, the key order, the bounds set by the parent, and that no page is used twice.
 `storage.lmdb.verify` checks the rest of the file. `tests/reference/lmdb_pages.py` is the reference implementation.
-
-A page is `u64 number | u16 0 | u16 flags | u16 lower | u16 upper | u16 offset of each node …`, with the nodes at the
-end, starting at `upper`. An overflow page has `u32 pages` instead of lower and upper, and the value follows this
-16-byte header.
-
-A node is `u16 low | u16 high | u16 flags | u16 key bytes | key | value`. In a leaf, low and high form the value's
-length, and with the BIG flag the value is the number of an overflow page. In a branch, low, high and flags form the
-child's page number.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -28,23 +20,20 @@ from fastkv._core.invariant cimport invariant
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.digest cimport OF_EXTENDED_KEY, OF_KEY, OF_LEASE, digest_bytes, digest_numbers
 from fastkv._core.state.pages cimport HEAD_BYTES, load_big_endian
+from fastkv._core.state.store.page_checksums cimport OTHER_TREE, Owner, PageChecksums
+from fastkv._core.state.store.page_format cimport (
+    BIG, BRANCH, LEAF, LEVELS, NODE_HEADER, OVERFLOW, PAGE_HEADER, child_of, node_count, node_flags, node_key_bytes,
+    node_offset, node_value_bytes, overflow_pages, page_kind,
+)
 from fastkv._core.state.store.page_reader cimport BRANCHES, END_OF_FILE, Kind, LEAVES, PageReader, VALUES
 from fastkv._core.state.store.trie cimport CHUNK_BYTES, LINK_BYTES, NODE_BYTES, ROOT_BYTES, node_id_bytes
 
 cdef enum:
-    PAGE_HEADER = 16
-    NODE_HEADER = 8
-    LEVELS = 32                     # LMDB's maximum tree depth
     MAX_REPORTED = 64
     VALUE_LIMIT = 1 << 30           # larger than any record or free-page list
     LEASE_AT = 24                   # offset of the lease field in a record
     SUMMARY_BYTES = <int>RECORD_HEADER_BYTES + <int>HEAD_BYTES      # what `leased` and `usage` need of a record
     LEASED_HEADER = 10              # header of a key in `leased`: `u64 lease field | u16 key bytes`
-
-    BRANCH = 0x01
-    LEAF = 0x02
-    OVERFLOW = 0x04
-    BIG = 0x01                      # node flag: the value is on overflow pages
 
 cdef enum Problem:
     BEYOND_END
@@ -60,6 +49,7 @@ cdef enum Problem:
     WRONG_DEPTH
     BAD_TRIE_ENTRY
     BAD_LINKS
+    WRONG_CHECKSUM
 
 PROBLEM_MESSAGES = {
     BEYOND_END: "is beyond the end of the file",
@@ -75,6 +65,7 @@ PROBLEM_MESSAGES = {
     WRONG_DEPTH: "is the root of a tree with an invalid depth",
     BAD_TRIE_ENTRY: "has an invalid entry of the key trie",
     BAD_LINKS: "is the root of a key trie whose links do not match its nodes",
+    WRONG_CHECKSUM: "does not match its checksum",
 }
 
 
@@ -94,9 +85,12 @@ cdef class PageWalk:
 
     `pages` is the number of pages in the file. Pass `window_bytes` if they are stored in traversal order. An unreadable
     page is reported as corruption, not raised as OSError.
+
+    The checksum of each page that is read is stored in `recorded`, and must match `expected`, if these are given.
     """
 
     cdef PageReader reader
+    cdef PageChecksums recorded, expected
     cdef size_t page_bytes
     cdef uint64_t pages
     cdef uint8_t* used
@@ -108,6 +102,7 @@ cdef class PageWalk:
     cdef readonly uint64_t used_count
     # State of the current walk.
     cdef int depth
+    cdef Owner owner
     cdef bint numbers, content, trie, system, is_out_of_memory
     cdef object items
     cdef WriteBuffer leased
@@ -124,8 +119,14 @@ cdef class PageWalk:
         self.pages = self.corruption_count = self.used_count = 0
         memset(self.levels, 0, sizeof(self.levels))
 
-    def __init__(self, int fd, size_t page_bytes, uint64_t pages, *, size_t window_bytes=0):
+    def __init__(
+        self, int fd, size_t page_bytes, uint64_t pages, *, size_t window_bytes=0, PageChecksums recorded=None,
+        PageChecksums expected=None,
+    ):
         invariant(self.used == NULL, "a verifier was initialised twice")
+        for checksums in recorded, expected:
+            invariant(checksums is None or checksums.pages >= pages, "a page has no checksum")
+        self.recorded, self.expected = recorded, expected
         self.reader = PageReader(fd, page_bytes, window_bytes)
         self.page_bytes = page_bytes
         self.used = <uint8_t*>calloc(pages // 8 + 1, 1)
@@ -144,7 +145,7 @@ cdef class PageWalk:
 
     def walk(
         self, uint64_t root, int depth, *, bint numbers=False, bint content=False, bint trie=False, list items=None,
-        WriteBuffer leased=None, Usage usage=None, bint system=False,
+        WriteBuffer leased=None, Usage usage=None, bint system=False, Owner owner=OTHER_TREE,
     ):
         """Verify a tree of `depth` levels. Return (branch pages, leaf pages, overflow pages, entries, digest sum).
 
@@ -162,7 +163,7 @@ cdef class PageWalk:
         self.depth, self.numbers, self.content, self.items, self.leased = depth, numbers, content, items, leased
         self.branches = self.leaves = self.overflows = self.entries = self.digest = 0
         self.trie, self.links, self.link_balance, self.usage = trie, 0, 0, usage
-        self.system = system
+        self.system, self.owner = system, owner
         memset(self.node_id, 0, NODE_BYTES)
         if not 0 < depth <= LEVELS:
             self.report(root, WRONG_DEPTH, 0)
@@ -214,20 +215,28 @@ cdef class PageWalk:
         self.used_count += count
         return True
 
-    cdef bint read(self, Kind kind, uint64_t page, uint8_t* into, size_t nbytes) noexcept nogil:
-        """Read `nbytes` starting at a page. On failure, report it and return False."""
-        cdef int error = self.reader.read(kind, page, into, nbytes)
+    cdef bint read(self, Kind kind, uint64_t page, uint8_t* into, uint64_t count) noexcept nogil:
+        """Read `count` pages. On failure, report it and return False."""
+        cdef uint64_t i
+        cdef int error = self.reader.read(kind, page, into, count * self.page_bytes)
         if error == END_OF_FILE:
             self.report(page, BEYOND_END, 0)
         elif error:
             self.report(page, UNREADABLE, error)
-        return error == 0
+        if error:
+            return False
+        for i in range(count):
+            if self.recorded is not None:
+                self.recorded.record(page + i, into + i * self.page_bytes, self.owner)
+            if self.expected is not None and not self.expected.matches(page + i, into + i * self.page_bytes):
+                return self.report(page + i, WRONG_CHECKSUM, 0)
+        return True
 
     cdef bint is_page(self, uint64_t page, const uint8_t* at, uint16_t kind) noexcept nogil:
         if load_u64(at) != page:
             self.report(page, WRONG_NUMBER, load_u64(at))
-        elif load_u16(at + 10) != kind:
-            self.report(page, WRONG_KIND, load_u16(at + 10))
+        elif page_kind(at) != kind:
+            self.report(page, WRONG_KIND, page_kind(at))
         else:
             return True
         return False
@@ -245,7 +254,7 @@ cdef class PageWalk:
             if self.levels[level] == NULL:
                 return self.report(page, UNREADABLE, ENOMEM)
         at = self.levels[level]
-        if not self.read(LEAVES if is_leaf else BRANCHES, page, at, self.page_bytes):
+        if not self.read(LEAVES if is_leaf else BRANCHES, page, at, 1):
             return 0
         if not self.is_page(page, at, LEAF if is_leaf else BRANCH):
             return 0
@@ -258,17 +267,11 @@ cdef class PageWalk:
                 self.descend(at, level, low, high)
         return 0
 
-    cdef size_t count_of(self, const uint8_t* at) noexcept nogil:
-        return (load_u16(at + 12) - PAGE_HEADER) // 2
-
     cdef const uint8_t* node_of(self, const uint8_t* at, size_t i) noexcept nogil:
-        return at + load_u16(at + PAGE_HEADER + 2 * i)
+        return at + node_offset(at, i)
 
     cdef Key key_of(self, const uint8_t* node) noexcept nogil:
-        return Key(node + NODE_HEADER, load_u16(node + 6))
-
-    cdef size_t value_bytes(self, const uint8_t* node) noexcept nogil:
-        return load_u16(node) | <size_t>load_u16(node + 2) << 16
+        return Key(node + NODE_HEADER, node_key_bytes(node))
 
     cdef int compare(self, Key a, Key b) noexcept nogil:
         cdef int order
@@ -294,8 +297,8 @@ cdef class PageWalk:
         if lower < PAGE_HEADER + 2 or lower & 1 or lower > upper or upper > self.page_bytes:
             self.report(page, BAD_BOUNDS, 0)
             return False
-        for i in range(self.count_of(at)):
-            offset = load_u16(at + PAGE_HEADER + 2 * i)
+        for i in range(<size_t>node_count(at)):
+            offset = node_offset(at, i)
             if offset < upper or offset & 1 or offset + NODE_HEADER > self.page_bytes:
                 self.report(page, BAD_NODE, i)
                 return False
@@ -303,7 +306,7 @@ cdef class PageWalk:
             key = self.key_of(node)
             nbytes = NODE_HEADER + key.nbytes
             if is_leaf:
-                nbytes += 8 if load_u16(node + 4) & BIG else self.value_bytes(node)
+                nbytes += 8 if node_flags(node) & BIG else <size_t>node_value_bytes(node)
             taken += (nbytes + 1) & ~<size_t>1
             if offset + nbytes > self.page_bytes or (self.numbers and key.nbytes != 8 and (is_leaf or i)):
                 self.report(page, BAD_NODE, i)
@@ -326,12 +329,12 @@ cdef class PageWalk:
 
     cdef int descend(self, const uint8_t* at, int level, Key low, Key high) noexcept nogil:
         cdef size_t i
-        cdef size_t count = self.count_of(at)
+        cdef size_t count = node_count(at)
         cdef const uint8_t* node
         cdef uint64_t child
         for i in range(count):
             node = self.node_of(at, i)
-            child = load_u16(node) | <uint64_t>load_u16(node + 2) << 16 | <uint64_t>load_u16(node + 4) << 32
+            child = child_of(node)
             self.visit(
                 child, level + 1,
                 self.key_of(node) if i else low,
@@ -342,13 +345,13 @@ cdef class PageWalk:
 
     cdef int visit_leaf(self, uint64_t page, const uint8_t* at) noexcept nogil:
         cdef size_t i
-        for i in range(self.count_of(at)):
+        for i in range(<size_t>node_count(at)):
             self.visit_entry(page, self.node_of(at, i))
         return 0
 
     cdef int visit_entry(self, uint64_t page, const uint8_t* node) noexcept nogil:
         cdef Key key = self.key_of(node)
-        cdef size_t nbytes = self.value_bytes(node)
+        cdef size_t nbytes = node_value_bytes(node)
         cdef const uint8_t* value = key.at + key.nbytes
         cdef size_t wanted_bytes = nbytes, prefix_bytes
         cdef uint64_t seed = OF_KEY
@@ -359,7 +362,7 @@ cdef class PageWalk:
                 return 0
             seed, is_whole_key = prefix_digest(key.at), not key.at[0]
             key = Key(key.at + node_id_bytes(key.at), key.nbytes - node_id_bytes(key.at))
-        if load_u16(node + 4) & BIG:
+        if node_flags(node) & BIG:
             if not self.content and self.items is None:
                 wanted_bytes = 0 if self.leased is None and self.usage is None else min(nbytes, <size_t>SUMMARY_BYTES)
             if not self.visit_overflow(load_u64(value), nbytes, wanted_bytes):
@@ -383,7 +386,7 @@ cdef class PageWalk:
             with gil:
                 self.items.append((
                     PyBytes_FromStringAndSize(<const char*>key.at, key.nbytes),
-                    load_u16(node + 4),
+                    node_flags(node),
                     PyBytes_FromStringAndSize(<const char*>value, nbytes)))
         return 0
 
@@ -399,7 +402,7 @@ cdef class PageWalk:
             self.link_balance -= digest_bytes(key.at, NODE_BYTES, OF_EXTENDED_KEY)
         if key.nbytes < id_bytes + LINK_BYTES:
             return True
-        if key.at[key.nbytes - 1] or load_u16(node + 4) or self.value_bytes(node) != NODE_BYTES:
+        if key.at[key.nbytes - 1] or node_flags(node) or node_value_bytes(node) != NODE_BYTES:
             return self.report(page, BAD_TRIE_ENTRY, 0)
         # A child has a higher number than its parent, so there is no cycle.
         if memcmp(child, key.at, min(id_bytes, <size_t>8)) <= 0 or (
@@ -411,36 +414,32 @@ cdef class PageWalk:
 
     cdef bint visit_overflow(self, uint64_t page, size_t nbytes, size_t wanted_bytes) noexcept nogil:
         """Verify a value's overflow pages. Read its first `wanted_bytes` into `self.value`, after the page header."""
-        cdef uint8_t[PAGE_HEADER] header
-        cdef uint64_t count
-        cdef size_t total_bytes = PAGE_HEADER + nbytes
-        cdef uint8_t* grown
+        cdef uint64_t count, wanted = overflow_pages(wanted_bytes, self.page_bytes)
         if page >= self.pages:
-            self.report(page, BEYOND_END, 0)
+            return self.report(page, BEYOND_END, 0)
+        if not self.reserve(page, 1) or not self.read(VALUES, page, self.value, 1):
             return False
-        if not self.read(VALUES, page, header, PAGE_HEADER) or not self.is_page(page, header, OVERFLOW):
+        if not self.is_page(page, self.value, OVERFLOW):
             return False
-        count = load_u32(header + 12)
-        if nbytes > VALUE_LIMIT or count * self.page_bytes < total_bytes:
-            self.report(page, BAD_VALUE, nbytes)
-            return False
+        count = load_u32(self.value + 12)
+        if nbytes > VALUE_LIMIT or count < overflow_pages(nbytes, self.page_bytes):
+            return self.report(page, BAD_VALUE, nbytes)
         if count > self.pages - page:
-            self.report(page, BEYOND_END, 0)
-            return False
+            return self.report(page, BEYOND_END, 0)
         if not self.mark_used(page, count):
-            self.report(page, USED_TWICE, 0)
-            return False
+            return self.report(page, USED_TWICE, 0)
         self.overflows += count
-        if not wanted_bytes:
-            return True
-        total_bytes = PAGE_HEADER + wanted_bytes
-        if total_bytes > self.value_capacity:
-            grown = <uint8_t*>realloc(self.value, total_bytes)
+        return self.reserve(page, wanted) and self.read(VALUES, page + 1, self.value + self.page_bytes, wanted - 1)
+
+    cdef bint reserve(self, uint64_t page, uint64_t count) noexcept nogil:
+        """Make room for `count` pages in `self.value`. On failure, report it and return False."""
+        cdef uint8_t* grown
+        if count * self.page_bytes > self.value_capacity:
+            grown = <uint8_t*>realloc(self.value, count * self.page_bytes)
             if grown == NULL:
-                self.report(page, UNREADABLE, ENOMEM)
-                return False
-            self.value, self.value_capacity = grown, total_bytes
-        return self.read(VALUES, page, self.value, total_bytes)
+                return self.report(page, UNREADABLE, ENOMEM)
+            self.value, self.value_capacity = grown, count * self.page_bytes
+        return True
 
 
 cdef inline bint is_lease(Key key, size_t nbytes) noexcept nogil:

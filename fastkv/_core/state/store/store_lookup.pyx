@@ -30,9 +30,14 @@ cdef class StoreLookup:
         with gil:
             raise NotImplementedError(type(self).__name__)
 
+    cdef int verify(self, const uint8_t* at, Py_ssize_t nbytes) except -1:
+        return 0
+
     def __call__(self, bytes key not None):
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         if self.find(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), &record, &nbytes, True) != FOUND:
             return None
+        if nbytes > VERIFIED_BYTES:
+            self.verify(record, nbytes)
         return PyBytes_FromStringAndSize(<const char*>record, nbytes)

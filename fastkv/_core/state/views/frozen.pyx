@@ -47,15 +47,15 @@ cdef class FrozenKeyspace(Keyspace):
         self.table.frozen_revision = 0
         self.view.close()
 
-    cdef int lookup(
+    cdef int locate(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
-        cdef int found = self.find_record(key, key_len, record, nbytes)
+        cdef int found = self.locate_record(key, key_len, record, nbytes)
         if found and self.recency.is_recording:
             self.recency.touch(key, key_len, self.table.revision)
         return found
 
-    cdef int find_record(
+    cdef int locate_record(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
         cdef Record* found = self.view.find_in_memory(key, key_len)

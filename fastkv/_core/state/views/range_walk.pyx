@@ -24,7 +24,7 @@ cdef class RangeWalk:
     def __init__(self, Keyspace keys not None, span):
         keys.require_span(first_chunk(span))
         self.keys, self.span, self.max_record_bytes, self.view = keys, span, span.max_record_bytes, keys.open_now()
-        self.found = Merge(self.view, self.view.revision, span.start, span.end, span.reverse)
+        self.found = Merge(self.view, self.view.revision, span.start, span.end, span.reverse, span.max_record_bytes)
 
     cdef bint advance(self) except -1:
         if self.ends_chunk() and not self.next_chunk() or not self.found.advance():

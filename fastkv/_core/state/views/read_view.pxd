@@ -60,7 +60,7 @@ cdef class Merge:
     cdef bytes start
     cdef bytes end
     cdef bint reverse
-    cdef bint keys_only             # the caller needs only the header of each record
+    cdef Py_ssize_t needed_bytes    # the caller reads no more of each record
     cdef Overlay newer
     cdef Overlay older
     cdef object stored

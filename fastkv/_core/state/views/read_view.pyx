@@ -4,6 +4,7 @@ from bisect import bisect_left, bisect_right
 from functools import partial
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -14,6 +15,7 @@ from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.memory.memtable cimport (
     Memtable, Record, Slot, record_bytes, slot_key, step_back, step_forward, visible,
 )
+from fastkv._core.state.store.store_lookup cimport VERIFIED_BYTES
 
 cdef enum:
     MIN_GAP_KEYS = 32               # skipping a gap costs as much as reading this many deleted keys
@@ -117,7 +119,8 @@ cdef class TableView:
         `u16 key length | u16 0 | u32 value length | record header | key | value`.
         """
         cdef WriteBuffer out = WriteBuffer()
-        cdef Merge merge = Merge(self, self.revision if revision is None else revision, start, end, reverse, keys_only)
+        cdef Merge merge = Merge(
+            self, self.revision if revision is None else revision, start, end, reverse, needed_bytes(keys_only))
         cdef Py_ssize_t count = 0
         cdef bytes last = b""
         while merge.advance():
@@ -130,7 +133,7 @@ cdef class TableView:
 
     def range(self, bytes start not None, bytes end not None, bint reverse, bint headers_only=False):
         """Yield (key, record) like `StoreView.range`. The table must not change between two items."""
-        cdef Merge merge = Merge(self, self.revision, start, end, reverse)
+        cdef Merge merge = Merge(self, self.revision, start, end, reverse, needed_bytes(headers_only))
         while merge.advance():
             yield merge.key, key_bytes(Key(merge.record.at, RECORD_HEADER_BYTES) if headers_only else merge.record)
 
@@ -149,6 +152,10 @@ def decode_items(bytes page not None):
         at += 8 + RECORD_HEADER_BYTES
         yield page[at:at + key_len], header + page[at + key_len:at + key_len + value_len]
         at += key_len + value_len
+
+
+cdef inline Py_ssize_t needed_bytes(bint headers_only) noexcept:
+    return RECORD_HEADER_BYTES if headers_only else PY_SSIZE_T_MAX
 
 
 cdef bint precedes(bytes a, bytes b, bint reverse):
@@ -170,16 +177,19 @@ cdef int encode_item(WriteBuffer out, bytes key, Key record, bint keys_only) exc
 cdef class Merge:
     """A merging iterator over the live keys of a range. `advance` sets `key` and `record`."""
 
-    def __init__(self, TableView view, uint64_t revision, bytes start, bytes end, bint reverse, bint keys_only=False):
+    def __init__(
+        self, TableView view, uint64_t revision, bytes start, bytes end, bint reverse, Py_ssize_t needed_bytes,
+    ):
         self.view, self.revision, self.start, self.end, self.reverse = view, revision, start, end, reverse
-        self.keys_only = keys_only
+        self.needed_bytes = needed_bytes
         self.seek()
 
     cdef int seek(self) except -1:
         """Move before the first key of the range."""
         cdef TableView view = self.view
-        read = view.store_view.range if view.store_lookup is None else view.store_view.range_keys
-        if self.keys_only and isinstance(view.store_view, TableView):      # a past revision above the current one
+        read = view.store_view.range if view.store_lookup is None else view.store_view.range_small
+        # The view of a past revision lies above that of the current one.
+        if self.needed_bytes <= RECORD_HEADER_BYTES and isinstance(view.store_view, TableView):
             read = partial(read, headers_only=True)
         self.newer = Overlay(view.newer, self.revision, self.start, self.end, self.reverse)
         self.older = Overlay(view.older, self.revision, self.start, self.end, self.reverse)
@@ -225,9 +235,9 @@ cdef class Merge:
         return True
 
     cdef int load_stored(self) except -1:
-        cdef bytes record
-        if self.view.store_lookup is None:
-            self.borrowed = record = self.below[1]
+        cdef bytes record = self.below[1]
+        if record or self.view.store_lookup is None:
+            self.borrowed = record
             self.record = Key(record, len(record))
             return 0
         if not self.view.store_lookup.find(self.key, len(self.key), &self.record.at, &self.record.nbytes, True):
@@ -235,6 +245,8 @@ cdef class Merge:
         if not self.view.confirm_stored(self.key, len(self.key), self.revision, &self.record.at, &self.record.nbytes):
             raise AssertionError(f"the store lists a key of {len(self.key)} bytes, but has no record for it")
         self.borrowed = self.view.borrowed
+        if self.needed_bytes > VERIFIED_BYTES:
+            self.view.store_lookup.verify(self.record.at, min(self.record.nbytes, self.needed_bytes))
         return 0
 
     cdef bint skip_gap(self, bytes first) except -1:

@@ -13,10 +13,12 @@ import pytest
 from fastkv._core.internal_key import internal_key, internal_range
 from fastkv._core.state.store.lmdb_search import LmdbSearch
 from fastkv._core.state.store.store_lookup import Span
+from fastkv.errors import DamagedStore
 from fastkv.storage.lmdb.extended import TrieWriter
 from fastkv.storage.lmdb.format import EXTENDED_TREE
-from fastkv.storage.lmdb.verify import MetaPage, attach_search, newer_lmdb_format, read_metas
+from fastkv.storage.lmdb.verify import MetaPage, newer_lmdb_format, read_metas
 from tests.reference.trie import decode_trie
+from tests.storage.stores import checksums_of, trees_of
 
 
 class Opened(NamedTuple):
@@ -35,6 +37,11 @@ def opened(tmp_path: Path) -> Iterator[Opened]:
     environment.close()
 
 
+def attach(opened: Opened) -> None:
+    file = Path(opened.environment.path()) / "data.mdb"
+    trees_of(file, checksums_of(file)).attach(opened.search)
+
+
 def some_bytes(rng: random.Random, most: int) -> bytes:
     return rng.randbytes(rng.randint(1, most)).translate(b"\0ab\xff" * 64)
 
@@ -44,7 +51,7 @@ def agree(opened: Opened, keys: set[bytes]) -> int:
     found = 0
     data = opened.environment.open_db(b"data")
     with opened.environment.begin(db=data) as reader:
-        attach_search(opened.search, opened.fd, reader.id())
+        attach(opened)
         for key in keys:
             for asked in (key, key + b"\0", key[:-1] or b"\0", bytes([*key[:-1], key[-1] ^ 1])):
                 expected = reader.get(asked)
@@ -75,12 +82,11 @@ def test_a_corrupt_page_ends_the_search(opened: Opened) -> None:
     with opened.environment.begin(db=data, write=True) as writer:
         for number in range(1000):
             writer.put(b"%06d" % number, b"v" * 100)
-    with opened.environment.begin(db=data) as reader:
-        attach_search(opened.search, opened.fd, reader.id())
+    attach(opened)
     assert opened.search(b"000500") == b"v" * 100
     for page in range(2, os.fstat(opened.fd).st_size // 4096):
         os.pwrite(opened.fd, b"\xff" * 16, page * 4096)
-    with pytest.raises(AssertionError, match="is corrupt"):
+    with pytest.raises(DamagedStore, match="is corrupt"):
         opened.search(b"000500")
 
 
@@ -122,10 +128,11 @@ def test_a_cold_range_of_the_trie_is_warm_after_a_fetch(tmp_path: Path, db: int,
     records = create_trie(tmp_path)
     span = Span(*internal_range(db, b"p" * 600 + b"1", b""), reverse, 1000, 1 << 30)
     with (tmp_path / "data.mdb").open("rb") as file:
+        found = checksums_of(Path(file.name))
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        with lmdb.open(str(tmp_path), max_dbs=3, readahead=False) as environment, environment.begin() as reader:
+        with lmdb.open(str(tmp_path), max_dbs=3, readahead=False):
             search = LmdbSearch()
-            attach_search(search, file.fileno(), reader.id())
+            trees_of(Path(file.name), found).attach(search)
             was_warm = search.is_warm(span)
             search.fetch([span])
             assert search.is_warm(span)
@@ -164,10 +171,11 @@ def test_a_fetch_brings_records_into_memory_at_any_page_size(tmp_path: Path, pag
     """With 16 KiB pages, a large value overran the buffer of `mincore`, and a fetch read one kernel page in four."""
     span = Span(b"", b"", False, 1000, 1 << 30)
     with create_store(tmp_path, page_bytes).open("rb") as file:
+        found = checksums_of(Path(file.name))
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        with lmdb.open(str(tmp_path), max_dbs=3, readahead=False) as environment, environment.begin() as reader:
+        with lmdb.open(str(tmp_path), max_dbs=3, readahead=False):
             search = LmdbSearch()
-            attach_search(search, file.fileno(), reader.id())
+            trees_of(Path(file.name), found).attach(search)
             search.fetch([span] if as_span else list(RECORDS))
             assert search.is_warm(span)
             assert {key: search(key) for key in RECORDS} == RECORDS

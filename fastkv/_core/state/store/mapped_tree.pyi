@@ -1,0 +1,13 @@
+from collections.abc import Iterator
+from typing import final
+
+from fastkv._core.state.store.page_checksums import PageChecksums
+
+@final
+class MappedTree:
+    def __init__(self, address: int, checksums: PageChecksums, root: int, depth: int, releases_gil: bool) -> None: ...
+    def close(self) -> None: ...
+    def entries(
+        self, start: bytes = b"", end: bytes = b"", reverse: bool = False, large_values: bool = True
+    ) -> Iterator[tuple[bytes, bytes]]: ...
+    def get(self, key: bytes) -> bytes | None: ...
