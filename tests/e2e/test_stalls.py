@@ -19,7 +19,7 @@ fastkv.server.builder.MAX_BUSY_MS = int(sys.argv[1])
 libc = ctypes.PyDLL(None)       # unlike CDLL, it keeps the GIL
 signal.signal(signal.SIGUSR1, lambda *_: libc.sleep(3))
 signal.signal(signal.SIGUSR2, lambda *_: libc.sleep(600))
-sys.argv = sys.argv[4:]
+sys.argv = sys.argv[sys.argv.index("fastkv") :]
 runpy.run_module("fastkv", run_name="__main__")
 """
 """Runs a node whose loop stalls with the GIL held: on SIGUSR1 for three election timeouts, and on SIGUSR2 for good."""

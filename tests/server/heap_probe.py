@@ -32,5 +32,5 @@ def report(listening: socket.socket) -> None:
 if __name__ == "__main__":
     threading.Thread(target=report, args=[socket.create_server(("127.0.0.1", int(sys.argv[1])))], daemon=True).start()
     gc.set_threshold(0)
-    del sys.argv[:4]
+    del sys.argv[: sys.argv.index("fastkv")]
     runpy.run_module("fastkv", run_name="__main__")
