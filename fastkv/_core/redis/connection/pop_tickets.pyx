@@ -26,7 +26,7 @@ from fastkv._core.redis.requests cimport Client, CommandBatch, RECORD_COMMAND, T
 from fastkv._core.redis.slices cimport are_equal, borrow
 from fastkv._core.redis.workspace cimport Pages
 
-from fastkv._core.redis.leader.pop_copies import MAX_TICKET_BYTES, RELEASE
+from fastkv._core.redis.leader import pop_copies
 
 cdef extern from "<linux/sockios.h>":
     int SIOCOUTQ, SIOCOUTQNSD
@@ -41,8 +41,8 @@ cdef enum:
     LINGERING_POLLS = 10            # stalled ones, after which a client that has closed its side will not answer
 
 cdef Pages UNLIMITED = Pages()
-cdef bytes RELEASE_NAME = RELEASE
-cdef Py_ssize_t MAX_RELEASE_BYTES = MAX_TICKET_BYTES
+cdef bytes RELEASE_NAME = pop_copies.RELEASE
+cdef Py_ssize_t MAX_RELEASE_BYTES = pop_copies.MAX_TICKET_BYTES
 
 
 cdef inline uint64_t mask_of(uint64_t ticket) noexcept:
