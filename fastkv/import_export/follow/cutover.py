@@ -176,6 +176,8 @@ def detach(target: Target, warn: Callable[[str], None], *, partial: bool) -> Non
     try:
         target.apply([])
     except KeysLost as error:
+        if not partial:
+            raise FollowError(f"cannot detach: {error.cause}. To keep the others, pass --allow-partial") from None
         warn(error.cause)
     with target.ignoring_lost_keys():
         for db, keys in target.scan_expiring():

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
-from itertools import count
+from itertools import count, zip_longest
 from typing import Any
 
 from fastkv.import_export.collections.collection_reader import (
@@ -279,11 +279,10 @@ class _Reader:
                 reader = CollectionReader(self._call, key, page_size)
                 earlier, elements = elements, reader.read(kind)
                 is_one_state = reader.was_atomic or is_same_stream(kind, earlier, elements)
-                if elements is None or (watched and not is_one_state and self._has_changed()):
+                if elements is None:
                     continue
-                unchecked = "Redis denies WATCH, so a change to the collection while it was read would go unnoticed"
-                warnings = () if watched or reader.was_atomic else (unchecked,)
-                return Entry(number, key, b"", None, expires_at, False, warnings, self._db, kind, elements)
+                if is_one_state or (not self._has_changed() if watched else _is_same(earlier, elements)):
+                    return Entry(number, key, b"", None, expires_at, False, (), self._db, kind, elements)
         except ReplyError as error:
             return refused_key(number, key, f"Redis refused to read it: {error}", self._db)
         cause = "the collection changed during every attempt to read it; pause its writers, or import an RDB file"
@@ -309,6 +308,11 @@ class _Reader:
     def _has_changed(self) -> bool:
         self._call("MULTI")
         return self._call("EXEC") is None
+
+
+def _is_same(earlier: Elements | None, later: Elements) -> bool:
+    """Return whether two reads agree, which is the only sign of one state if Redis denies WATCH."""
+    return earlier is not None and all(one == other for one, other in zip_longest(earlier, later))
 
 
 def _is_collection(reply_to_get: object) -> bool:

@@ -12,8 +12,10 @@ import pytest
 from click.testing import Result
 
 from fastkv.client import AsyncClient, connect
+from fastkv.import_export.collections.collection_reader import CollectionReader
 from fastkv.import_export.extra_keys import PAGE_KEYS
 from fastkv.import_export.records import BadImportError
+from fastkv.import_export.redis import redis_source
 from fastkv.import_export.redis.redis_source import RedisSource
 from tests.api.redis.real_redis import RealRedis, both_installed, redis_7_0
 from tests.cli.in_process import run
@@ -287,3 +289,21 @@ def test_a_denied_deletion_is_reported(tmp_path: Path, redis: RealRedis, monkeyp
         assert (result.exit_code, "'shared/old': not deleted: " in result.stderr) == (1, True)
         result = load(node, source, "--source-db", "0", "--delete-prefix", "app/")
         assert (result.exit_code, result.stdout.endswith(", 1 deleted\n")) == (0, True)
+
+
+def test_without_watch_a_large_collection_is_read_until_two_reads_agree(
+    redis: RealRedis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send(redis, "rpush jobs a b c d e f", "acl setuser default -watch")
+    original, pops = CollectionReader._page, [["lpop jobs"]]
+
+    def pop_after_the_first_page(reader: CollectionReader, command: object) -> object:
+        page = original(reader, command)
+        send(redis, *(pops.pop() if pops else ()))
+        return page
+
+    monkeypatch.setattr(CollectionReader, "_page", pop_after_the_first_page)
+    monkeypatch.setattr(redis_source, "PAGE_SIZES", (2, 2, 2))
+    monkeypatch.setattr(redis_source, "FIRST_PAGES", {})
+    (entry,) = RedisSource(source_of(redis, "url"), 30).entries([0])
+    assert b"".join(row[0] for row in entry.elements) == b"bcdef"

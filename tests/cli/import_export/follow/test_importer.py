@@ -256,7 +256,8 @@ def test_a_copy_that_has_lost_keys_can_be_detached(node: Node, source: Source, c
     with Import(node.endpoint, source.url, "--follow") as importer:
         importer.catch_up(source, node)
     call("DEL", "lost")
-    result = run(node, source.url, "--detach")
+    assert run(node, source.url, "--detach").exit_code == 1
+    result = run(node, source.url, "--detach", "--allow-partial")
     assert (result.exit_code, "warning: keys have disappeared" in result.stderr) == (0, True), result.stderr
 
 
