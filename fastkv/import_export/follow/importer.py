@@ -147,6 +147,8 @@ class Importer:
         state = self._target.state._replace(
             replication_id=stream.link.replication_id, offset=last.offset, selected_db=last.selected_db
         )
+        if changed := [change.offset for change in changes if change.has_effect]:
+            state = state._replace(changed_offset=changed[-1])
         try:
             self._target.apply(writes, state, needs_all_keys=bool(writes))
         except Rejected:
@@ -197,8 +199,8 @@ class Importer:
             with link.snapshot() as (file, position):       # the previous copy stays until the new one has arrived
                 progress.phase, progress.offset, began_s = "loading", position.offset, time.monotonic()
                 with target.ignoring_lost_keys():
-                    state = target.state.invalidated()._replace(run_id=self._snapshot_run_id, **position._asdict())
-                    target.apply([], state)
+                    state = target.state.invalidated()._replace(**position._asdict())
+                    target.apply([], state._replace(run_id=self._snapshot_run_id, changed_offset=position.offset))
                     target.clear()
                     delete_libraries(target, target.state.libraries)
                 load_snapshot(file, self._choice, target, progress, link.check)

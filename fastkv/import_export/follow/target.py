@@ -172,6 +172,8 @@ class State(NamedTuple):
     """The address of the Redis that is followed."""
     run_id: str = ""
     """That Redis' ID, which is the same at all its addresses."""
+    changed_offset: int | None = None
+    """The offset of the last command that had an effect. Heartbeats and messages move only `offset`."""
 
     def invalidated(self) -> State:
         """Return the state of a copy that a new snapshot must replace."""
@@ -279,7 +281,8 @@ class Target:
         state = self.state
         if not state.replication_id:        # the copy was discarded, has not begun, or comes from release 0.6
             return state.run_id == history.run_id or not self.batch
-        return history.contains(Position(state.replication_id, state.offset), state.run_id)
+        offset = state.offset if state.changed_offset is None else state.changed_offset
+        return history.contains(Position(state.replication_id, offset), state.run_id)
 
     def require_contained_in(self, server: str, history: History) -> None:
         """Raise FollowError if the copy may have the only version of some keys."""

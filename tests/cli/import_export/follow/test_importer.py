@@ -267,7 +267,7 @@ def test_the_state_of_release_0_4_is_resumed(node: Node, source: Source, call: A
     with Import(node.endpoint, source.url, "--follow") as importer:
         importer.catch_up(source, node)
     state = json.loads(call("HGET", STATE_KEY, "state"))
-    del state["libraries"], state["sentinels"]
+    del state["libraries"], state["sentinels"], state["changed_offset"]
     call("DEL", STATE_KEY)
     call("HSET", STATE_KEY, "batch", "0123456789abcdef.7", "state", json.dumps(state))
     source.call("FUNCTION", "FLUSH")
