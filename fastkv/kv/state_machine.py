@@ -153,9 +153,9 @@ class StateMachine:
             old_clock = self.revision_clock
             self._set_membership(segment.config)
             if self.revision_clock > old_clock:
-                self._skip_to(self.revision + self.revision_clock - old_clock)
+                self._skip_to(self.revision + self.revision_clock - old_clock, compacts=False)
             if epoch_of(segment.term) > epoch_of(self.applied_term):
-                self._skip_to(first_revision(epoch_of(segment.term), self.revision))
+                self._skip_to(first_revision(epoch_of(segment.term), self.revision), compacts=True)
         self.applied_index = table.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
@@ -182,9 +182,9 @@ class StateMachine:
         reached: int = fiber.result
         return reached
 
-    def _skip_to(self, revision: int) -> None:
+    def _skip_to(self, revision: int, *, compacts: bool) -> None:
         """Skip the revisions of the writes that a promotion or a restore has lost. Clients may have seen them."""
-        self.table.skip_revisions(revision)
+        self.table.skip_revisions(revision, compacts=compacts)
         self.history.restart()
 
     def _meta(self) -> StoreMeta:

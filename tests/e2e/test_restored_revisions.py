@@ -19,6 +19,7 @@ def take_token(cluster: Cluster) -> int:
 def restored(source: Path, directory: Path, nodes: int = 1, *options: str) -> Cluster:
     cluster = new_cluster(directory, nodes)
     for node in cluster:
+        node.configure(history={"disk_bytes": 1 << 28})
         status, result = restore(source, cluster, node.node_id, "--yes", *options)
         assert status == 0, result
     cluster.start()
@@ -41,14 +42,19 @@ def test_tokens_increase_whichever_source_is_restored_next(tmp_path: Path) -> No
 
 def test_all_nodes_skip_once_and_alike(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as lost:
-        save(tmp_path / "first", lost.endpoints)
+        saved = save(tmp_path / "first", lost.endpoints)
     with restored(tmp_path / "first", tmp_path / "three", 3) as three:
+        assert three.leader().health()["state_hash"] == saved["state_hash"]
         token = take_token(three)
         revision = three.wait_until_equal()["revision"]
         for node in three:
             node.kill()
         three.start()
         assert take_token(three) == revision + 1
+        with fastkv.connect(three.endpoints, timeout=60) as kv:
+            assert next(kv.watch(prefix="fastkv/", after=token - 1)).revision == token
+            with pytest.raises(fastkv.Compacted):
+                next(kv.watch(prefix="fastkv/", after=saved["revision"]))
         save(tmp_path / "second", three.endpoints)
     with restored(tmp_path / "second", tmp_path / "one") as one:
         assert 10**12 < take_token(one) - token < 1.01 * 10**12, "only the time since the last restore is added"

@@ -176,11 +176,15 @@ cdef class Table(Keyspace):
         self.points = HashPoints()
         self.find_first_timer()
 
-    def skip_revisions(self, uint64_t revision):
-        """Continue at a much later revision, and without the history, so that no reader can continue across the gap."""
+    def skip_revisions(self, uint64_t revision, *, bint compacts=True):
+        """Continue at a much later revision, and without the history, so that no reader can continue across the gap.
+
+        Without `compacts`, the compaction revision and therefore the state hash stay the same.
+        """
         self.revision = revision
         self.history = History(revision)
-        self.compaction.raise_to(revision)
+        if compacts:
+            self.compaction.raise_to(revision)
 
     cdef int load_usage(self) except -1:
         """Count the store's live bytes, and read its quotas."""
