@@ -88,7 +88,7 @@ def locked(path: Path) -> Iterator[None]:
         raise NoDataDirectory(f"{path} is not a node's data directory: {IDENTITY_FILE} not found")
     lock = path / LOCK_NAME
     try:
-        fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         chown_to_owner(path, lock)
     except PermissionError as error:
         raise NotReadable(f"cannot write {lock}: {error.strerror}. {owner_hint(path)}") from None

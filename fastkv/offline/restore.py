@@ -385,7 +385,7 @@ def _fingerprint(cluster: str, meta: StoreMeta) -> str:
 
 def _copy_backup(file: Path, backup: Backup, store: Path, stage: Stage) -> None:
     data = store / DATA_FILE
-    copy = os.open(data, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
+    copy = os.open(data, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
         with stage("copying the backup") as progress:
             copy_state(file, copy, backup, progress)

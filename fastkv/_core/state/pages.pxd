@@ -9,6 +9,7 @@
 # | `p`, ID, page number | a page; the numbers are big-endian u64, and pages are numbered from 1 |
 # | `g`, ID | a garbage marker: the first HEAD_BYTES of the head of a collection that has lost its key |
 # | `c`; `f`, name; `l`, name | the Lua functions; see `_core/redis/commands/functions.pyx` |
+# | `j`, …; `k`, … | the copies of popped elements; see `_core/redis/leader/pop_copies.pyx` |
 # | `n` | the last ID, as a u64 |
 # | `q` | the quotas; see `quotas.pyx` |
 # | `t`; `t`, group | the login tokens; see `_core/redis/internal_commands/renew_logins.pyx` |

@@ -119,7 +119,7 @@ def _copy(environment: lmdb.Environment, transaction: lmdb.Transaction[bytes], t
 
     Otherwise the log's next sync would have to wait for all the dirty pages.
     """
-    fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_DSYNC | os.O_CLOEXEC, 0o644)
+    fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_DSYNC | os.O_CLOEXEC, 0o600)
     try:
         environment.copyfd(fd, compact=True, txn=transaction)
         sync_file(fd)
@@ -210,7 +210,7 @@ class LmdbIncomingSnapshot:
             shutil.rmtree(self._part, ignore_errors=True)
             self._part.mkdir()
             info.write_text(encoded)
-        self._fd = os.open(self._part / DATA_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        self._fd = os.open(self._part / DATA_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         size = os.fstat(self._fd).st_size
         if size > self.info.nbytes:
             os.ftruncate(self._fd, 0)
@@ -331,7 +331,7 @@ def reserve_lock_file(directory: Path, readers: int) -> None:
     """
     path = directory / LOCK_FILE
     is_new = not path.exists()
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         os.posix_fallocate(fd, 0, LOCK_HEAD_BYTES + readers * READER_BYTES)
     finally:

@@ -73,7 +73,7 @@ def write_seal(directory: Path, position: int, salt: int) -> None:
     is_new = not path.exists()
     body = _SEAL.pack(_MAGIC, position, salt, 0)[:_CHECKED]
     try:
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(fd, body + xxh3_64_intdigest(body).to_bytes(8, "little"), 0)
             sync_file(fd)

@@ -310,7 +310,7 @@ _ZEROS = bytes(FILL_BYTES)
 
 def reserve_space(path: Path, nbytes: int) -> None:
     """Create a file and allocate `nbytes` for it. Raises OSError immediately if the disk is full."""
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         os.posix_fallocate(fd, 0, nbytes)
     finally:
@@ -337,7 +337,7 @@ def fill_with_zeros(path: Path, nbytes: int, should_continue: Callable[[int], bo
 def create_sparse_segment(directory: Path, segment_id: int, nbytes: int) -> None:
     """Create a sparse segment of `nbytes`, atomically and durably, without allocating space."""
     unfinished = directory / "bare.tmp"
-    fd = os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    fd = os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         os.ftruncate(fd, -(-nbytes // ALIGNMENT) * ALIGNMENT)
         sync_file(fd)
