@@ -64,7 +64,7 @@ def code(page, language):
 
 @pytest.fixture
 def shell(tmp_path):
-    with running_secure_cluster(tmp_path, 1, extra=code("job-queues.md", "yaml")) as (node,):
+    with running_secure_cluster(tmp_path, 1) as (node,):
         shutil.copy(*tls_files(node), tmp_path)
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         environment = os.environ | cli_environment(node) | {"PATH": path}

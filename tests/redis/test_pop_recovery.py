@@ -16,6 +16,7 @@ from redis.retry import Retry
 
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restored_cluster, save
+from tests.framework.clients import redis_client
 from tests.framework.cluster import (
     Cluster,
     Node,
@@ -23,6 +24,7 @@ from tests.framework.cluster import (
     paused,
     running_cluster,
 )
+from tests.framework.security import running_secure_cluster
 from tests.redis.queues import packages
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -209,3 +211,12 @@ def test_the_copies_of_protocol_11_return_after_the_upgrade(tmp_path: Path) -> N
         cluster.start()
         eventually(lambda: cluster.leader().status()["protocol_version"] == PROTOCOL_VERSION)
         assert wait_for_jobs(cluster.leader()) == JOBS
+
+
+def test_a_client_with_tls_that_pops_and_disconnects_has_its_element(tmp_path: Path) -> None:
+    with running_secure_cluster(tmp_path, 1) as (node,), redis_client(node) as other:
+        other.rpush("q", *JOBS)
+        for job in JOBS:
+            with redis_client(node) as client:
+                assert client.lpop("q") == job
+        assert other.blpop("q", 2) is None
