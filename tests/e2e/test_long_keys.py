@@ -167,8 +167,8 @@ def test_a_small_node_lists_expires_and_flushes_many_of_them(tmp_path):
 
 
 @pytest.mark.xdist_group("releases")
-def test_they_wait_for_an_upgrade_after_which_the_previous_release_refuses_the_data(tmp_path):
-    previous, key = checkouts.build("69eec05f"), "k" * (OLD_KEY_BYTES + 1)
+def test_they_wait_for_an_upgrade_after_which_release_0_5_refuses_the_data(tmp_path):
+    previous, key = checkouts.build(checkouts.RELEASE_0_5_0), "k" * (OLD_KEY_BYTES + 1)
     with Cluster(tmp_path, 3, etcd=True) as cluster:
         leader, follower, old = cluster
         for node in cluster:

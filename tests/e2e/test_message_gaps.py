@@ -217,10 +217,10 @@ def test_a_snapshot_disconnects_the_subscribers_that_miss_the_messages_of_script
         assert "a snapshot has skipped" in away.log_text()
 
 
-def test_a_node_of_the_previous_release_disconnects_its_subscribers_too(tmp_path: Path, stack: ExitStack) -> None:
+def test_a_node_of_release_0_5_disconnects_its_subscribers_too(tmp_path: Path, stack: ExitStack) -> None:
     with Cluster(tmp_path, settings=PATIENT) as cluster:
         old, new, other = cluster
-        checkouts.start(old, checkouts.build("69eec05f"))
+        checkouts.start(old, checkouts.build(checkouts.RELEASE_0_5_0))
         new.start()
         other.start()
         cluster.wait_until_ready()

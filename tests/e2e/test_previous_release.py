@@ -38,7 +38,7 @@ RELEASES = {
     "0.2.0": Release("d3a7bfe", 5),
     "0.3.0": Release("2ca8a69c", 8),
     "0.4.0": Release("b2c1df73", 9),
-    "0.5.0": Release("69eec05f", 10),
+    "0.5.0": Release(checkouts.RELEASE_0_5_0, 10),
     "0.6.0": Release("ac482a5d", 11),
 }
 
@@ -261,7 +261,7 @@ def test_snapshots_and_large_values_pass_between_the_releases(
 
 
 @pytest.mark.sample
-@pytest.mark.parametrize("release", [PREVIOUS, "0.4.0"], indirect=True)
+@pytest.mark.parametrize("release", [PREVIOUS, "0.5.0", "0.4.0"], indirect=True)
 def test_readiness_guides_an_upgrade_with_lease_reads(tmp_path: Path, previous: Path) -> None:
     with closing(Cluster(tmp_path, 3, extra="raft: {reads: lease}\n")) as cluster:
         for node in cluster:

@@ -3,7 +3,7 @@
 from tests.fixtures.release import FIRST, PREVIOUS
 from tests.framework.cluster import Cluster, eventually
 
-SPOKEN = {FIRST: 1, "9a73eff": 2, "0.3.0": 8, "0.4.0": 9, PREVIOUS: 10}
+SPOKEN = {FIRST: 1, "9a73eff": 2, "0.3.0": 8, "0.4.0": 9, "0.5.0": 10, PREVIOUS: 11}
 """The newest version of the protocol that each of them speaks."""
 WITHIN_S = 120.0
 

@@ -92,8 +92,8 @@ def test_only_version_11_sends_the_new_requests(tmp_path, version):
 @pytest.mark.long
 @pytest.mark.xdist_group("releases")
 @pytest.mark.timeout(1800)
-def test_scripts_and_pages_are_fetched_throughout_a_rolling_upgrade(tmp_path):
-    previous = checkouts.build(checkouts.PREVIOUS)
+def test_scripts_and_pages_are_fetched_throughout_an_upgrade_from_0_5(tmp_path):
+    previous = checkouts.build(checkouts.RELEASE_0_5_0)
     with Cluster(tmp_path, 3) as cluster:
         *old, new = cluster
         for node in old:

@@ -184,8 +184,8 @@ def test_a_login_works_on_all_shards_until_it_is_revoked(tmp_path):
 
 @pytest.mark.timeout(1800)
 @pytest.mark.xdist_group("releases")
-def test_a_shard_of_the_previous_release_gets_redirects(tmp_path, monkeypatch):
-    previous = checkouts.build(checkouts.PREVIOUS)
+def test_a_shard_of_release_0_5_gets_redirects(tmp_path, monkeypatch):
+    previous = checkouts.build(checkouts.RELEASE_0_5_0)
     with Deployment(tmp_path, secure=True) as deployment:
         (entry,), (owner,) = a, b = deployment.add("a"), deployment.add("b")
         for node in entry, owner:

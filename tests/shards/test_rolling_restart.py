@@ -240,8 +240,8 @@ def test_a_node_without_a_majority_names_the_same_primary_as_other_shards(deploy
 
 @pytest.mark.timeout(1800)
 @pytest.mark.xdist_group("releases")
-def test_a_primary_waits_for_a_shard_of_the_previous_release(tmp_path):
-    previous = checkouts.build(checkouts.PREVIOUS)
+def test_a_primary_waits_for_a_shard_of_release_0_5(tmp_path):
+    previous = checkouts.build(checkouts.RELEASE_0_5_0)
     with Deployment(tmp_path, settings=SETTINGS) as deployment:
         a = deployment.add("a", 3)
         b = deployment.add("b")

@@ -1,4 +1,4 @@
-"""Shards of the previous release are upgraded and rolled back, and work with the commands of both releases."""
+"""Shards of earlier releases are upgraded and rolled back, and work with the commands of both releases."""
 
 from itertools import chain
 
@@ -16,19 +16,23 @@ from tests.shards.deployment import HIGH, LOW, Deployment, users
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 
 
-def run_previous(*arguments):
+@pytest.fixture(params=[checkouts.PREVIOUS, checkouts.RELEASE_0_5_0], ids=["previous", "0.5.0"])
+def previous(request):
+    return checkouts.build(request.param)
+
+
+def run_previous(previous, *arguments):
     """Repeat the command if it asks for that: release 0.5.0 does not retry when a shard updates its own record."""
     for _ in range(10):
-        done = checkouts.try_python(checkouts.build(checkouts.PREVIOUS), "-m", "fastkv", *arguments, "--timeout", "30")
+        done = checkouts.try_python(previous, "-m", "fastkv", *arguments, "--timeout", "30")
         if RETRY not in done.stderr:
             break
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.parametrize("order", [pytest.param("ba", marks=pytest.mark.sample), "ab"])
-def test_users_stay_equal_through_an_upgrade(tmp_path, monkeypatch, order):
-    previous = checkouts.build(checkouts.PREVIOUS)
-
+@pytest.mark.sample
+@pytest.mark.parametrize("order", ["ba", "ab"])
+def test_users_stay_equal_through_an_upgrade(tmp_path, monkeypatch, previous, order):
     with Deployment(tmp_path, secure=True) as deployment:
         clusters = {name: deployment.add(name) for name in "ab"}
         a, b = clusters.values()
@@ -38,7 +42,7 @@ def test_users_stay_equal_through_an_upgrade(tmp_path, monkeypatch, order):
             eventually(lambda cluster=cluster: users(cluster), ignoring=KeyError)
         for name, value in cli_environment(*a).items():
             monkeypatch.setenv(name, value)
-        run_previous("shard", "init", a.endpoints, b.endpoints)
+        run_previous(previous, "shard", "init", a.endpoints, b.endpoints)
         deployment.wait_until_serving(a, b)
         deployment.run("user", "set", "old")
         assert [deployment.run("incr", key) for key in (LOW, HIGH)] == ["1\n", "1\n"]
@@ -51,7 +55,7 @@ def test_users_stay_equal_through_an_upgrade(tmp_path, monkeypatch, order):
             deployment.wait_until_serving(a, b)
             deployment.run("user", "set", f"after-{name}", "--endpoints", b.endpoints)
             deployment.run("shard", "init", a.endpoints, b.endpoints)
-            run_previous("shard", "init", a.endpoints, b.endpoints)
+            run_previous(previous, "shard", "init", a.endpoints, b.endpoints)
         assert users(a) == users(b) == {"admin", "old", "after-a", "after-b"}
 
         a.close()
@@ -61,9 +65,7 @@ def test_users_stay_equal_through_an_upgrade(tmp_path, monkeypatch, order):
         assert [deployment.run("incr", key) for key in (LOW, HIGH)] == ["2\n", "2\n"]
 
 
-def test_shards_upgrade_roll_back_and_upgrade_under_load(tmp_path):
-    previous = checkouts.build(checkouts.PREVIOUS)
-
+def test_shards_upgrade_roll_back_and_upgrade_under_load(tmp_path, previous):
     def replace(cluster, node, checkout=None, **environment):
         assert node.stop() == 0
         writers.until(20)
@@ -89,7 +91,7 @@ def test_shards_upgrade_roll_back_and_upgrade_under_load(tmp_path):
         for cluster in shards:
             cluster.wait_until_ready()
         (old_version,) = cluster_versions(shards[0])
-        run_previous("shard", "init", *(cluster.endpoints for cluster in shards))
+        run_previous(previous, "shard", "init", *(cluster.endpoints for cluster in shards))
         deployment.wait_until_serving(*shards)
 
         with Writers(shards[0].endpoints, count=4) as writers:

@@ -11,7 +11,6 @@ from tests.shards.operator.plan import Mistake, Plan, draw
 from tests.shards.operator.reverts import PACKAGE, REVERTS
 
 SEEDS = [int(seed) for seed in os.environ.get("OPERATOR_SEEDS", "1,2,3,4,5,6,9,19").split(",")]
-RELEASE_0_5_0 = "69eec05f"
 FREQUENT_IN_0_5_0 = {Fault.PARTIAL_BACKUP, Fault.LATE_REVOCATION}
 EXPECTED_FAULT_PATIENCE_S = 20
 
@@ -64,9 +63,9 @@ def test_a_reverted_fix_is_found(run, tmp_path_factory, name):
 @pytest.mark.parametrize("name", REVERTS)
 def test_a_fault_of_release_0_5_0_is_found(run, name):
     revert = REVERTS[name]
-    tolerated = FREQUENT_IN_0_5_0 - set(revert.faults)
+    release, tolerated = checkouts.build(checkouts.RELEASE_0_5_0), FREQUENT_IN_0_5_0 - set(revert.faults)
     with pytest.raises(ViolationError) as found:
-        run(revert.plan, checkouts.build(RELEASE_0_5_0), tolerated=tolerated, patience_s=EXPECTED_FAULT_PATIENCE_S)
+        run(revert.plan, release, tolerated=tolerated, patience_s=EXPECTED_FAULT_PATIENCE_S)
     assert found.value.fault in revert.faults, found.value
 
 
