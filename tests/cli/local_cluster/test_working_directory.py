@@ -20,8 +20,10 @@ def test_cluster_up_beside_an_application(fastkv_cli: Fastkv) -> None:
     add_application(fastkv_cli.directory)
     command = [Path(sys.executable).with_name("fastkv"), "cluster", "up", "--nodes", "1", "--detach"]
     command += [*fastkv_cli.ports, "--data-dir", fastkv_cli.data]
-    done = subprocess.run(command, cwd=fastkv_cli.directory, capture_output=True, text=True, timeout=120)
-    (fastkv_cli.directory / "queue.py").unlink()        # the fixture stops the nodes with `python -m fastkv`
+    try:
+        done = subprocess.run(command, cwd=fastkv_cli.directory, capture_output=True, text=True, timeout=120)
+    finally:
+        (fastkv_cli.directory / "queue.py").unlink()        # the fixture stops the nodes with `python -m fastkv`
     assert done.returncode == 0, done.stdout + done.stderr
 
 
