@@ -35,6 +35,10 @@ GUARANTEES = {
     "Absolute times follow the clocks of a majority": [
         "faults/test_clock_corrections.py::test_a_boot_with_a_wrong_clock_leaves_no_wrong_time",
     ],
+    "A corrupt record is never served": [
+        "storage/lmdb/test_checksums.py::test_no_flipped_bit_reaches_a_reader",
+        "faults/test_self_repair.py::test_corruption_in_a_running_node_is_never_served",
+    ],
     "An error says whether a write may have been applied": [NO_MAJORITY],
     "Another node dies": [KILLED_LEADER, "common/test_failover.py::test_a_killed_follower_is_shown_and_catches_up"],
     "The client's node dies": [

@@ -37,7 +37,7 @@ def _socket_owner(local: tuple[str, int], remote: tuple[str, int]) -> int | None
 def _table_address(address: tuple[str, int], ipv4_prefix: bytes) -> str:
     """Format an address as /proc/net/tcp does, in 32-bit words of the machine's byte order."""
     host = ip_address(address[0])
-    packed = host.packed if host.version == 6 else ipv4_prefix + host.packed
+    packed = host.packed if isinstance(host, IPv6Address) else ipv4_prefix + host.packed
     return "".join(f"{word:08X}" for (word,) in struct.iter_unpack("=I", packed)) + f":{address[1]:04X}"
 
 

@@ -83,6 +83,8 @@ PROMISED = {
     "snapshot_sent_bytes_total": "counter",
     "snapshot_received_bytes_total": "counter",
     "state_alarm": "gauge",
+    "store_scrubs_total": "counter",
+    "store_last_corruption_timestamp_seconds": "gauge",
     "build_info": "gauge",
     "process_cpu_seconds_total": "counter",
     "process_resident_memory_bytes": "gauge",

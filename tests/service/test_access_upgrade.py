@@ -7,7 +7,6 @@ from fastkv.kv.auth import AuthDocument, apply_change
 from fastkv.kv.auth_history import Stamp, begin_history, merge, record_change
 from tests.cli.in_process import run
 from tests.e2e.backup_helpers import restore
-from tests.e2e.test_previous_release import RELEASES
 from tests.fixtures import checkouts
 from tests.framework.clients import cli_environment, redis_client
 from tests.framework.cluster import eventually
@@ -94,7 +93,7 @@ def test_old_roles_keep_their_channels_through_an_upgrade_and_in_a_backup(tmp_pa
 @pytest.mark.timeout(1800)
 @pytest.mark.xdist_group("releases")
 def test_roles_have_their_channels_whichever_release_leads(tmp_path):
-    previous = checkouts.build(RELEASES["0.6.0"].commit)
+    previous = checkouts.build(checkouts.PREVIOUS)
     with secure_cluster(tmp_path, 2) as cluster:
         old, new = cluster
         checkouts.start(old, previous)

@@ -140,8 +140,8 @@ class KeptPops:
         self._check_elements(rest=ELEMENT.findall(empty_lists(world)))
         if busy := [process.node_id for process in members(world) if process.node.pop_recovery.busy]:
             raise Violation(f"{busy} are idle and still have pops to release or return")
-        refused = [pop.key for pop in self.pops if pop.is_given_back and pop.process.alive]
-        return {key + b"\xff" if key.startswith(PRIVATE + b"j") else key for key in refused}
+        refused = {pop.key for pop in self.pops if pop.is_given_back and pop.process.alive}
+        return {key for key in refused if key.startswith(PRIVATE + b"k")}
 
     def _check_elements(self, rest: list[bytes]) -> None:
         requests = [request for client in self.clients for request in client.requests]

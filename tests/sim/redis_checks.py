@@ -311,7 +311,10 @@ def check_nothing_left(world: World, model: State, *, allowed: set[bytes]) -> No
     """Check that no page outlives its list, and that no node holds memory for a request."""
     in_use = [b"p" + record.value[1:9][::-1] for _, _, record in model.all_records() if record.key_type]
     kept = tuple(PRIVATE + start for start in (b"n", b"q", b"c", b"f", b"l", *in_use))       # see pages.pxd
-    if leaked := sorted(key for key in set(model.private) - allowed if not key.startswith(kept)):
+    # A cancelled pop, also one of a real connection, stays refused for as long as its process runs.
+    holders = tuple(PRIVATE + b"j" + each.node.pop_recovery._holder for each in members(world))
+    refusals = {key for key in model.private if key.startswith(holders) and key[len(holders[0]) + 8 :] == b"\xff"}
+    if leaked := sorted(key for key in set(model.private) - allowed - refusals if not key.startswith(kept)):
         raise Violation(f"{len(leaked)} private records are left without any collection, such as {leaked[0]!r}")
     for process in members(world):
         path = process.node.commands

@@ -75,6 +75,7 @@ cdef class MappedTree:
 
 
 @cython.final
+@cython.internal
 cdef class Entries:
     """An iterator over a range. It copies the pages on its path, because they may be evicted between two entries."""
 

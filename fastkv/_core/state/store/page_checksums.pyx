@@ -31,7 +31,8 @@ ENTRY_BYTES = sizeof(uint32_t)
 cdef class PageChecksums:
     """The checksums of `pages` pages, all unused at first. `on_corrupt(page)` must raise an exception."""
 
-    def __cinit__(self, size_t page_bytes, uint64_t pages, on_corrupt):
+    def __init__(self, size_t page_bytes, uint64_t pages, on_corrupt):
+        invariant(self.entries == NULL, "the checksums were initialised twice")
         self.page_bytes, self.on_corrupt = page_bytes, on_corrupt
         self.grow(pages)
 
@@ -103,6 +104,7 @@ cdef class PageChecksums:
 
 
 @cython.final
+@cython.internal
 cdef class Commit:
     """Finds the pages that a commit has written and replaced. A page that was in use is shared, with all below it.
 

@@ -2,14 +2,8 @@
 
 import pytest
 
+from tests.core.redis.json.replies import refusal
 from tests.core.redis.local import LocalEngine
-
-
-def refusal(engine: LocalEngine, *command) -> str:
-    before, reply = engine.table.state_hash, engine(*command)
-    assert reply.startswith(b"-"), reply[:100]
-    assert engine.table.state_hash == before
-    return reply.decode()
 
 
 @pytest.mark.parametrize(("text", "message"), [

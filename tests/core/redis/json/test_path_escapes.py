@@ -4,8 +4,7 @@ import json
 
 import pytest
 
-from tests.core.redis.json.replies import reply_to
-from tests.core.redis.json.test_bad_input import refusal
+from tests.core.redis.json.replies import refusal, reply_to
 from tests.core.redis.local import LocalEngine
 
 
