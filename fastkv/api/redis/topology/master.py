@@ -209,7 +209,8 @@ class MasterTracker:
             self.report = own
             self.on_report_changed()
 
-        others = [report for peer, report in reports.items() if peer in status.peers and self._reaches(status, peer)]
+        members = (name for name in names if name in reports and name in status.peers)      # not one that waits to join
+        others = [reports[name] for name in members if self._reaches(status, name)]
         topology = self._conclude(status, nodes, [own, *others], is_awake=is_awake)
         self._is_informed = self._is_informed or self._has_all_reports(topology)
         return topology
