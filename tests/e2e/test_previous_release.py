@@ -16,12 +16,14 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.load import Writers
 from tests.e2e.members import kill_and_outrun
 from tests.e2e.redis_collections import fill, raw_redis
+from tests.e2e.version_12 import Stages, Workers
 from tests.e2e.versions import cluster_versions
 from tests.faults.stale_reads import StaleReadChecker
 from tests.fixtures import checkouts, features, redis_state
 from tests.fixtures.release import PREVIOUS, SMALL, digest, unpack
+from tests.framework.clients import binary_client, binary_options, redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
-from tests.framework.security import change
+from tests.framework.security import change, secure_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 
@@ -57,6 +59,17 @@ def previous(release: Release) -> Path:
 def cluster(tmp_path: Path, previous: Path, release: Release) -> Iterator[Cluster]:
     """Three nodes of the previous release."""
     with Cluster(tmp_path, 3, extra=SMALL) as cluster:
+        for node in cluster:
+            checkouts.start(node, previous)
+        for node in cluster:
+            features.wait_for_version(node, release.version)
+        yield cluster
+
+
+@pytest.fixture
+def secured(tmp_path: Path, previous: Path, release: Release) -> Iterator[Cluster]:
+    """The same with TLS and authentication. A start trusts the store's saved checksums, as with a large store."""
+    with secure_cluster(tmp_path, extra=SMALL, settings={"storage": {"verify_bytes": 0}}) as cluster:
         for node in cluster:
             checkouts.start(node, previous)
         for node in cluster:
@@ -261,6 +274,66 @@ def test_snapshots_and_large_values_pass_between_the_releases(
 
 
 @pytest.mark.sample
+@pytest.mark.parametrize("release", ["0.6.0"], indirect=True)
+@pytest.mark.parametrize("upgraded", [1, 2, 3])
+def test_pops_roles_and_puts_stay_correct_through_an_upgrade_and_a_rollback(
+    secured: Cluster, previous: Path, release: Release, upgraded: int
+) -> None:
+    first, _, last = nodes = list(secured)
+    stages = Stages(secured)
+    with Writers(secured.endpoints, count=1, **binary_options(first)) as writers, Workers(secured):
+        for node in nodes[:upgraded]:
+            replace(secured, node, writers, None, pin=release.version if node is first else 0)
+        for leader in first, last:
+            secured.transfer_leadership(leader)
+            stages.check(f"under-{leader.node_id}")
+            with binary_client(first) as kv, pytest.raises(fastkv.Unsupported):
+                kv.put("typed", "v", replace_type=True)
+        for node in nodes[:upgraded]:
+            replace(secured, node, writers, previous)
+        stages.check("rolled-back")
+        for node in nodes:
+            replace(secured, node, writers, None)
+        for node in nodes:
+            features.wait_for_version(node, PROTOCOL_VERSION)
+        stages.check("finalized", is_finalized=True)
+    secured.wait_until_equal()
+
+
+@pytest.mark.parametrize("release", ["0.6.0"], indirect=True)
+@pytest.mark.parametrize("leader_is_new", [False, True])
+def test_a_killed_node_s_pop_returns_and_snapshots_pass_under_either_leader(
+    secured: Cluster, previous: Path, leader_is_new: bool
+) -> None:
+    doomed, *others = secured
+    stages = Stages(secured)
+    for node in secured if leader_is_new else [doomed]:
+        assert node.stop() == 0
+        node.start(environment={"KV_PROTOCOL_VERSION": "11"})
+        wait_until_caught_up(secured, node)
+    secured.transfer_leadership(others[0])
+    stages.check("before")
+    with redis_client(doomed) as local, redis_client(others[0]) as producer:
+        worker = local.connection_pool.get_connection()
+        worker.send_command("BLPOP", "queue", 0)
+        eventually(lambda: local.info("clients")["blocked_clients"] == 1, what="BLPOP to wait")
+        assert producer.llen("queue") == 0
+        with doomed.paused():
+            producer.rpush("queue", "job")
+            assert producer.llen("queue") == 0
+            kill_and_outrun(secured, doomed)
+        assert eventually(lambda: producer.lrange("queue", 0, -1), within_s=WITHIN_S, what="the job") == [b"job"]
+    if leader_is_new:
+        checkouts.start(doomed, previous)
+    else:
+        doomed.start()
+    wait_until_caught_up(secured, doomed)
+    assert doomed.metric("snapshots_installed_total") >= 1
+    secured.transfer_leadership(doomed)
+    stages.check("after")
+    secured.wait_until_equal()
+
+
 @pytest.mark.parametrize("release", [PREVIOUS, "0.5.0", "0.4.0"], indirect=True)
 def test_readiness_guides_an_upgrade_with_lease_reads(tmp_path: Path, previous: Path) -> None:
     with closing(Cluster(tmp_path, 3, extra="raft: {reads: lease}\n")) as cluster:
