@@ -89,8 +89,8 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
     """Print the values of several keys. Exit status 3 if any key is not found, 1 if any is not a string.
 
     Prints one line per key, in the order given: the key, a tab and the value, escaped as in `fastkv scan`. Missing keys
-    are reported on standard error. With --json each line is an object, and a missing key has "value": null. Up to 1024
-    keys are read atomically, unless --consistency selects a weaker level.
+    are reported on standard error. With --json each line is an object, and a missing key has "value": null. The keys
+    are read atomically, unless --consistency selects a weaker level, or they are in several slots of shards.
 
     \b
     Example:

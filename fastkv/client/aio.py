@@ -34,7 +34,7 @@ from fastkv.client.marshalling import (
     text_bytes,
 )
 from fastkv.client.merged_scan import MergedScan
-from fastkv.client.multi_key import MAX_ATOMIC_READ_KEYS, RangeDeletion, read_atomically
+from fastkv.client.multi_key import RangeDeletion, read_atomically
 from fastkv.client.recipes.factory import RecipesMixin
 from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
 from fastkv.client.routed_bulk import get_all, put_all
@@ -300,11 +300,10 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     ) -> list[Item]:
         """Read many keys.
 
-        A linearizable read of up to 1024 keys is atomic if the values total less than 20 MiB. Otherwise each key is
-        read separately.
+        A linearizable read is atomic, except across the hash slots of shards.
 
         Args:
-            keys: The keys to read. A single `str` causes a warning, because each character would be a key.
+            keys: The keys to read. Pass a single key in a list too.
             consistency: "linearizable", "lease" or "stale"; see `get`.
             timeout: The time limit for the whole call, in seconds.
 
@@ -312,13 +311,14 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             One item per key, in the order of `keys`. The item of a missing key is false and has no value.
 
         Raises:
+            TooLarge: An atomic read exceeds the limits of one request.
             ValueError: `consistency` is invalid.
 
         Example:
             first, second = await kv.get_many(["stock:7", "stock:8"])
         """
         remaining_s, encoded = self._remaining_timeout(timeout), list(map(key_bytes, check_keys(keys)))
-        if consistency == "linearizable" and 1 < len(encoded) <= MAX_ATOMIC_READ_KEYS:
+        if consistency == "linearizable" and len(encoded) > 1:
             items = await read_atomically(self._router, encoded, remaining_s())
             if items is not None:
                 return items

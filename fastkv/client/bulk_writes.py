@@ -1,7 +1,6 @@
 """Bulk calls that pipeline many separate reads or writes. Write errors are reported per key."""
 
 import asyncio
-import warnings
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
@@ -33,10 +32,7 @@ PLACEHOLDER = Item(b"", None)
 def normalize_pairs(items: Pairs) -> dict[bytes, bytes]:
     """Convert keys and values to bytes, validating them as `put` does. For a duplicate key, the last value wins."""
     if isinstance(items, (list, tuple)) and items and isinstance(items[0], str):    # "ab" unpacks to ("a", "b")
-        message = "put_many takes (key, value) pairs, but was given strings: use put(key, value) or a dict"
-        if any(len(item) != 2 for item in items):
-            raise ValueError(message)
-        warnings.warn(message, stacklevel=3)
+        raise ValueError("put_many takes (key, value) pairs, but was given strings: use put(key, value) or a dict")
     pairs = items.items() if isinstance(items, Mapping) else items
     return encode_pairs(pairs, key_bytes, partial(text_bytes, what="a value"))
 

@@ -1,6 +1,5 @@
 """Validates and encodes arguments, decodes responses, and maps error statuses to exceptions."""
 
-import warnings
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import timedelta
@@ -60,13 +59,9 @@ def key_bytes(key: Text, *, bound: bool = False) -> bytes:
 
 
 def check_keys(keys: Iterable[Text]) -> Iterable[Text]:
-    """Return the keys for `get_many`. Warns about a `str`, whose characters are keys; raises TypeError for bytes."""
-    if isinstance(keys, bytes) and keys:
-        raise TypeError("get_many takes a list of keys, not one bytes object: use get(key) or get_many([key])")
-    if isinstance(keys, str):
-        message = "get_many was given a str, and reads each character as a key: use get(key) or get_many([key])"
-        warnings.warn(message, stacklevel=3)
-        return list(keys)
+    """Return the keys for `get_many`. Raises TypeError for a single key, whose characters would be read as keys."""
+    if isinstance(keys, (str, bytes)):
+        raise TypeError("get_many takes a list of keys, not a single key: use get(key) or get_many([key])")
     return keys
 
 

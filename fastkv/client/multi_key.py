@@ -22,8 +22,6 @@ from fastkv.model.shard_map import slot_of, slot_of_range
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import decode_outcome, encode_reads
 
-MAX_ATOMIC_READ_KEYS = 1024
-"""The maximum number of keys that `get_many` reads in one transaction."""
 DELETE_CHUNK_KEYS = MAX_KEYS_PER_ENTRY // 2
 """Keys per chunk of a range that is too large: half the limit of a cluster of 0.3, since others may add keys."""
 ONE_SHARD_ONLY = "but only on one shard; to cover all, connect with follow_leader=True"
@@ -33,23 +31,21 @@ RemainingTimeout = Callable[[], float | None]
 
 
 async def read_atomically(router: Router, keys: Sequence[bytes], timeout_s: float | None) -> list[Item] | None:
-    """Read up to `MAX_ATOMIC_READ_KEYS` keys at one revision.
+    """Read keys at one revision. Raises TooLarge if the keys or their values exceed the limits of one request.
 
-    Returns None if the keys or the values are too large for one frame, if the cluster has no transactions yet, or if it
-    is sharded and the keys are in several slots.
+    Returns None if the cluster has no transactions yet, or if it is sharded and the keys are in several slots.
     """
     if router.shards and len(set(map(slot_of, keys))) > 1:
         return None
     command = encode_command(Kind.ENTRY_TXN, b"", encode_reads(keys))
     try:
         reply = await router.send(keys[0], timeout_s, Route.read, Opcode.TXN, command)
-    except TooLarge:
+        if reply.status != Status.OK:
+            raise error_from_reply(reply)
+    except Unsupported, CrossSlot:
         return None
-    if reply.status != Status.OK:
-        error = error_from_reply(reply)
-        if isinstance(error, (TooLarge, Unsupported, CrossSlot)):
-            return None
-        raise error
+    except TooLarge as error:
+        raise type(error)(f"cannot read {len(keys)} keys atomically, so read fewer in each call: {error}") from None
     try:
         records = [result.answer for result in decode_outcome(decode_write_result(reply.body)[1]).results]
         return [

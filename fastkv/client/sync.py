@@ -17,7 +17,6 @@ from typing import Any, Self, SupportsIndex
 
 from fastkv.client.aio import AsyncClient
 from fastkv.client.loop_thread import LoopThread
-from fastkv.client.marshalling import check_keys
 from fastkv.client.recipes.blocking import BlockingRecipesMixin
 from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
 from fastkv.client.signatures import init_signature_from, signature_from
@@ -166,7 +165,6 @@ class Client(BlockingRecipesMixin):
         Example:
             first, second = kv.get_many(["stock:7", "stock:8"])
         """
-        keys = check_keys(keys)     # on this thread, so that a warning points to the caller
         return self._thread.call(lambda: self._client.get_many(keys, consistency=consistency, timeout=timeout))
 
     def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:

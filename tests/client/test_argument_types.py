@@ -29,18 +29,10 @@ def test_a_ttl_or_wait_may_be_a_timedelta(address: str) -> None:
 
 def test_a_string_is_not_silently_split_into_keys(address: str) -> None:
     with fastkv.connect(address) as kv:
-        with pytest.warns(UserWarning, match="each character") as caught:
-            assert len(kv.get_many("abc")) == 3
-        assert [warning.filename for warning in caught] == [__file__]
-        with pytest.raises(TypeError, match="a list of keys"):
-            kv.get_many(b"abc")
-        with pytest.warns(UserWarning, match="pairs"):
-            kv.put_many(("ab", "cd"))
-        with pytest.raises(ValueError, match="pairs"):
-            kv.put_many(("key", "value"))
-
-
-async def test_the_asyncio_client_warns_too(address: str) -> None:
-    async with fastkv.AsyncClient(address) as kv:
-        with pytest.warns(UserWarning, match="each character"):
-            await kv.get_many("abc")
+        for key in ("abc", b"abc"):
+            with pytest.raises(TypeError, match="a list of keys"):
+                kv.get_many(key)
+        for pair in (("id", "42"), ("key", "value")):
+            with pytest.raises(ValueError, match="pairs"):
+                kv.put_many(pair)
+        assert not kv.get("i")

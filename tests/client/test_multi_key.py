@@ -16,7 +16,8 @@ from tests.client.relay import (
 )
 
 
-def test_many_keys_are_read_at_one_revision(address: str) -> None:
+@pytest.mark.parametrize(("rounds", "between"), [(200, 1), (20, 2000)])
+def test_many_keys_are_read_at_one_revision(address: str, rounds: int, between: int) -> None:
     with fastkv.connect(address) as kv, ThreadPoolExecutor(1) as pool:
         stop = Event()
 
@@ -30,8 +31,8 @@ def test_many_keys_are_read_at_one_revision(address: str) -> None:
 
         writing = pool.submit(write_both)
         try:
-            for _ in range(200):
-                one, other, none = kv.get_many(["both/1", "both/2", "both/3"])
+            for _ in range(rounds):
+                one, none, *_, other = kv.get_many(["both/1", *["both/3"] * between, "both/2"])
                 assert one.text == other.text
                 assert not none
         finally:
@@ -39,7 +40,7 @@ def test_many_keys_are_read_at_one_revision(address: str) -> None:
         writing.result()
 
 
-def test_more_than_fits_into_an_answer_is_read_in_parts(address: str) -> None:
+def test_more_than_a_page_of_keys_is_read_in_order(address: str) -> None:
     with fastkv.connect(address) as kv:
         names = [f"much/{number:04}" for number in range(1500)]
         before = kv.put_many(dict.fromkeys(names, "v")).revision
@@ -47,6 +48,13 @@ def test_more_than_fits_into_an_answer_is_read_in_parts(address: str) -> None:
         assert [item.key.decode() for item in kv.get_many(reversed(names))] == names[::-1]
         kv.delete_prefix("much/")
         assert [item.text for item in kv.scan("much/", revision=before)] == ["v"] * 1500        # two pages
+
+
+def test_a_read_that_cannot_be_atomic_is_refused(address: str) -> None:
+    with fastkv.connect(address) as kv:
+        kv.put("repeated", bytes(1 << 20))
+        with pytest.raises(fastkv.TooLarge, match="cannot read 2000 keys atomically"):
+            kv.get_many(["repeated"] * 2000)
 
 
 def test_a_prefix_is_deleted_at_one_revision(address: str) -> None:
