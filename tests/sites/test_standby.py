@@ -155,6 +155,8 @@ def test_a_backup_from_the_second_site_is_restored(tmp_path):
         sites.a[0].put("key", "value")
         sites.run(sites.b, "snapshot", "save", tmp_path / "file")
         assert run("snapshot", "restore", str(tmp_path / "file"), "--config", str(new.config)).exit_code == 0
-        node = new.start()
+        (node,) = new
+        node.headers = sites.a[0].headers       # the backup records that authentication was on
+        new.start()
         assert node.get("key")[1]["value"] == "value"
         assert "sites" not in node.status()
