@@ -21,7 +21,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
-from operator import methodcaller
+from operator import attrgetter, methodcaller
 from pathlib import Path
 from typing import Any
 
@@ -49,7 +49,7 @@ from fastkv.offline.replay import Replay
 from fastkv.offline.shard_restore import mark_restored
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
-from fastkv.storage.archive_read import ArchivedLog, find_runs
+from fastkv.storage.archive_read import ArchivedLog, find_runs, may_extend
 from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
 from fastkv.storage.directory import DataDirectory
@@ -420,7 +420,7 @@ def _replay(plan: RestorePlan, store: Path, segments: Iterator[Segment], last: i
 def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: RestoreTarget) -> ArchivedLog:
     """Return the run that continues the backup the furthest.
 
-    Raises BadArchive if there is none, or if the target may be in a later run that it does not reach.
+    Raises BadArchive if there is none, or if the target may be in a run that is corrupt or that it does not reach.
     """
     runs = find_runs(directory)
     if not runs:
@@ -428,11 +428,13 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
     lineage = Lineage.of(backup.cluster, meta.membership)
     found: list[ArchivedLog] = []
     later: list[ArchivedLog] = []
+    unreadable: dict[Path, BadArchive] = {}
     problems: list[str] = []
     for run in runs:
         try:
             archive = ArchivedLog(run, backup.index)
         except BadArchive as error:
+            unreadable[run] = error
             problems.append(str(error))
             continue
         if archive.cluster != backup.cluster:
@@ -451,23 +453,32 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
             found.append(archive)
     if not found:
         raise BadArchive("no archive continues from the end of the backup: " + "; ".join(problems))
-    chosen = furthest = max(found, key=_end_of)
+    chosen = furthest = max(found, key=attrgetter("end"))
     if target.time is not None:
-        found = [archive for archive in found if _end_of(archive)[0] == _end_of(furthest)[0]]       # no lost writes
+        current = [archive for archive in found if archive.end[0] == furthest.end[0]]       # no lost writes
         # A run in which the time is ambiguous is not skipped: the other nodes may have been down or behind.
-        chosen = max(found, key=methodcaller("index_at", target.time))
-    is_open_ended = target == RestoreTarget() or (target.time and chosen.index_at(target.time) >= furthest.last)
-    if is_open_ended and (beyond := max([furthest, *later], key=_end_of)) is not furthest:
-        raise BadArchive(
-            f"no run continues the backup beyond entry {furthest.last}, but {beyond.path} has entries {beyond.first} "
-            f"to {beyond.last}: use a later backup, or pass --to-index {furthest.last} to do without the later writes"
-        )
+        chosen = max(current, key=methodcaller("index_at", target.time))
+    if target == RestoreTarget() or (target.time and chosen.index_at(target.time) >= furthest.last):
+        _check_no_later_entries(furthest, later, unreadable, readable=[*found, *later])
     return chosen
 
 
-def _end_of(archive: ArchivedLog) -> tuple[int, int]:
-    """Return the epoch and the index of a run's last entry. A promotion reuses the indexes of the entries it loses."""
-    return epoch_of(archive.term_at(archive.last)), archive.last
+def _check_no_later_entries(
+    furthest: ArchivedLog, later: list[ArchivedLog], unreadable: dict[Path, BadArchive], readable: list[ArchivedLog]
+) -> None:
+    """Raise BadArchive if a restore to the end of `furthest` may omit archived writes."""
+    way_out = f"pass --to-index {furthest.last} to do without the later writes"
+    if (beyond := max([furthest, *later], key=attrgetter("end"))) is not furthest:
+        raise BadArchive(
+            f"no run continues the backup beyond entry {furthest.last}, but {beyond.path} has entries {beyond.first} "
+            f"to {beyond.last}: use a later backup, or {way_out}"
+        )
+    for run, error in unreadable.items():
+        if may_extend(run, furthest, readable):
+            raise BadArchive(
+                f"the intact runs end with entry {furthest.last}, but {run} may have later entries ({error}): "
+                f"replace it with an intact copy, or {way_out}"
+            )
 
 
 def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> int:

@@ -4,13 +4,15 @@ Only entries that are known to be committed are used. The commit index comes fro
 """
 
 import json
+import sys
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
 from fastkv.model.raft_log_types import Segment
-from fastkv.storage.archive import METADATA_FILE
+from fastkv.model.sites import epoch_of
+from fastkv.storage.archive import METADATA_FILE, RUN_NAME
 from fastkv.storage.archive_times import ArchiveTimes
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.wal.format import (
@@ -110,6 +112,11 @@ class ArchivedLog:
         self.last = min(found.index.last_index, known)
         """The newest available entry that is known to be committed."""
 
+    @property
+    def end(self) -> tuple[int, int]:
+        """The epoch and the index of the last entry. A promotion reuses the indexes of the entries that it loses."""
+        return epoch_of(self.term_at(self.last)), self.last
+
     def is_log_of(self, lineage: Lineage) -> bool:
         """Return whether a member of that cluster wrote the run, or a node that joined it later."""
         if lineage.has_member(self.cluster, self._disk):
@@ -134,6 +141,26 @@ class ArchivedLog:
     def term_at(self, index: int) -> int:
         """Return the term of an entry."""
         return self._index.term_at(index)
+
+
+def may_extend(run: Path, furthest: ArchivedLog, readable: Collection[ArchivedLog]) -> bool:
+    """Return whether a run that cannot be read may have had entries of the same cluster after those of `furthest`."""
+    if any(_follows(each.path, run) and each.first - 1 <= furthest.last for each in readable):
+        return False
+    try:
+        if _read_metadata(run).cluster != furthest.cluster:
+            return False
+        if not any(run.glob("*.wal")):
+            return ArchiveTimes(run).last_commit > furthest.last
+        return ArchivedLog(run, sys.maxsize).end > furthest.end     # reads only the last segment
+    except BadArchive:
+        return True
+
+
+def _follows(run: Path, earlier: Path) -> bool:
+    """Return whether the same log has begun `run` after `earlier`."""
+    name, earlier_name = RUN_NAME.fullmatch(run.name), RUN_NAME.fullmatch(earlier.name)
+    return bool(name and earlier_name and name[1] == earlier_name[1] and name[2] > earlier_name[2])
 
 
 class _Writer(NamedTuple):

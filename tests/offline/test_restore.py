@@ -1,5 +1,6 @@
 """Restoring one node: the resulting directory, and replay of the archived log."""
 
+import json
 import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -18,8 +19,9 @@ from fastkv.offline.check import check
 from fastkv.offline.restore import RestorePlan, RestoreTarget, restore
 from fastkv.raft import Member, Membership
 from fastkv.storage.archive import TIMES_FILE
-from fastkv.storage.archive_read import find_runs
+from fastkv.storage.archive_read import ArchivedLog, find_runs
 from fastkv.storage.directory import DataDirectory
+from fastkv.storage.wal.recovery import find_segments
 from fastkv.storage.wal.wal import Wal
 from tests.kv.restartable import RestartableState
 from tests.offline.configs import config_in
@@ -261,6 +263,64 @@ def test_a_restore_does_not_silently_end_at_a_gap(old: Old, plan: RestorePlan, t
         assert_nothing_left(plan)
     for target, index in ((RestoreTarget(index=LAST), LAST), (RestoreTarget(time=150.0), 40)):
         assert restored(replace(plan, config=config_in(tmp_path / str(index)), target=target)) == old.states[index]
+
+
+def corrupt(run: Path, segment: int) -> None:
+    """Flip a bit in the first entries of one of a run's segments."""
+    path = find_segments(run)[segment][1]
+    content = bytearray(path.read_bytes())
+    content[content.index(b"key ")] ^= 1
+    path.write_bytes(content)
+
+
+def archive_until(last: int, directory: Path, disk: int) -> Path:
+    """Add a run with the old cluster's first entries to `directory`/archive, and return it."""
+    life = RestartableState(directory / f"store-{disk}", cluster=CLUSTER)
+    with archived(directory / f"wal-{disk}", directory / "archive", disk=disk) as kept:
+        Writing(kept, life, {}).write_until(last)
+    life.machine.close()
+    life.opened.store.close()
+    return next((directory / "archive" / NODE).glob(f"{disk:016x}-*"))
+
+
+@pytest.mark.parametrize("damage", ["earlier segment", "last segment", "metadata", "no segments"])
+def test_a_restore_does_not_silently_skip_a_corrupt_run(
+    old: Old, plan: RestorePlan, tmp_path: Path, damage: str
+) -> None:
+    (archive_until(50, tmp_path, disk=1) / TIMES_FILE).write_text("100.000 40\n200.000 50\n")
+    longer = archive_until(LAST, tmp_path, disk=2)
+    if damage == "metadata":
+        (longer / "archive.json").write_text("{")
+    elif damage == "no segments":
+        for _, path in find_segments(longer):
+            path.unlink()
+    else:
+        corrupt(longer, -1 if damage == "last segment" else -2)
+    plan = replace(plan, archive=tmp_path / "archive")
+    for target in (RestoreTarget(), RestoreTarget(time=300.0)):
+        with pytest.raises(BadArchive, match=f"{longer.name}.* --to-index 50 "):
+            restore(replace(plan, target=target))
+        assert_nothing_left(plan)
+    for target, index in ((RestoreTarget(index=50), 50), (RestoreTarget(time=150.0), 40)):
+        assert restored(replace(plan, config=config_in(tmp_path / str(index)), target=target)) == old.states[index]
+
+
+@pytest.mark.parametrize("reason", ["intact end", "followed", "another cluster", "never written"])
+def test_a_corrupt_run_without_later_entries_is_skipped(
+    old: Old, plan: RestorePlan, tmp_path: Path, reason: str
+) -> None:
+    intact, run = archive_until(LAST, tmp_path, disk=1), archive_until(LAST, tmp_path, disk=2)
+    corrupt(run, -2 if reason == "intact end" else -1)
+    if reason == "followed":
+        intact.rename(run.with_name(f"{2:016x}-{99:016x}"))
+    elif reason == "another cluster":
+        (run / "archive.json").write_text(json.dumps({"cluster": "till", "node_id": NODE, "disk": 2}))
+    elif reason == "never written":
+        for path in [*run.glob("*.wal"), run / TIMES_FILE]:
+            path.unlink()
+    with pytest.raises(BadArchive):
+        ArchivedLog(run, BACKUP_AT)
+    assert restored(replace(plan, archive=tmp_path / "archive")) == old.states[LAST]
 
 
 def test_session_results_survive_a_restore(old: Old, plan: RestorePlan) -> None:
