@@ -28,8 +28,10 @@ from typing import Any
 import lmdb
 from xxhash import xxh3_64_intdigest
 
+from fastkv._core.state import auth_state
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
+from fastkv.kv.auth import AuthDocument
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.raft_log_types import Segment
@@ -52,13 +54,20 @@ from fastkv.raft import Membership
 from fastkv.storage.archive_read import ArchivedLog, find_runs, may_extend
 from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
-from fastkv.storage.directory import DataDirectory
-from fastkv.storage.fsync import sync_directory, sync_file
+from fastkv.storage.directory import SECURED_FILE, DataDirectory
+from fastkv.storage.fsync import sync_directory, sync_file, write_durably
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
-from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, reserve_lock_file, set_meta
+from fastkv.storage.lmdb.snapshot import (
+    READERS,
+    edit_system_records,
+    read_key_counts,
+    read_meta,
+    reserve_lock_file,
+    set_meta,
+)
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, read_origin, write_origin
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
@@ -275,6 +284,7 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         meta = _replay(plan, store, source.entries(meta.applied_index + 1, source.last_index), source.last_index, stage)
     elif isinstance(source, Backup) and plan.archive is not None:
         meta = _replay_archive(plan, source, meta, store, stage)
+    _keep_authentication(plan, directory)
     members = _restored_membership(plan, meta)
     index, revision = meta.applied_index, meta.revision
     new_revision = _new_revision(plan, meta)
@@ -314,6 +324,21 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
         "state_hash": f"{meta.state_hash:016x}",
         **details,
     }
+
+
+def _keep_authentication(plan: RestorePlan, directory: DataDirectory) -> None:
+    """Record `auth.enabled`. Raises RestoreRefused if it is unset, and the source may have required it (ADR 161)."""
+    if plan.config.auth.enabled:
+        write_durably(directory.path / SECURED_FILE, b"")
+    elif plan.config.auth.enabled is None:
+        with edit_system_records(directory.store_path) as records:
+            access = AuthDocument.decode(records.get(auth_state.KEY, b"")[8:])
+        # Protocol version 12 writes both fields together, so a document with explicit channels tells the setting.
+        if access.users and not (access.is_required or access.is_secured or access.has_explicit_channels):
+            raise RestoreRefused(
+                f"{plan.file} has users from before protocol version 12, and does not record whether it required "
+                "authentication: set auth.enabled in the configuration to true, or to false to serve anonymous clients"
+            )
 
 
 def _new_revision(plan: RestorePlan, meta: StoreMeta) -> int:

@@ -9,11 +9,10 @@ from dataclasses import replace
 
 from fastkv.config import NodeConfig
 from fastkv.errors import ConfigError
+from fastkv.storage.directory import SECURED_FILE as SECURED_FILE
 from fastkv.storage.fsync import is_disk_full, write_durably
 
 log = logging.getLogger(__name__)
-
-SECURED_FILE = "secured"
 
 
 def keep_secured(config: NodeConfig) -> NodeConfig:

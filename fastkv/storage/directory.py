@@ -40,6 +40,7 @@ from fastkv.storage.lmdb.prepare import check_lmdb_version
 HISTORY_NAME = "history"
 LOCK_NAME = "LOCK"
 REJOIN_FILE = "rejoin"
+SECURED_FILE = "secured"
 LAST_CORRUPTION_FILE = "last_corruption"
 AWAITS_SNAPSHOT_FILE = "awaits_snapshot"
 """A marker in a store directory that replaces a corrupt one: the store does not match the log until a snapshot is

@@ -80,6 +80,37 @@ def test_a_backup_requires_authentication_and_tls_for_several_nodes(tmp_path):
         assert two.start().get("k")[1]["value"] == "private"
 
 
+@pytest.mark.parametrize("source", ["backup", "directory"])
+def test_users_from_before_protocol_12_are_restored_only_with_the_setting(tmp_path, source):
+    settings = {"cluster": {"protocol_version": 11}}
+    with running_secure_cluster(tmp_path, 1, tls=False, in_process=True, settings=settings) as (node,):
+        node.put("k", "private")
+        path = save_backup(node, tmp_path / "backup") if source == "backup" else node.data_path
+    for enabled, expected in (True, 401), (False, 200):
+        with Cluster(tmp_path / str(enabled), 1, in_process=True) as cluster:
+            (node,) = cluster
+            status, result = restore(path, cluster, node.node_id, "--yes")
+            assert status == 1
+            assert "auth.enabled" in str(result)
+            assert not node.data_path.exists()
+            cluster.configure(auth={"enabled": enabled})
+            assert restore(path, cluster, node.node_id, "--yes")[0] == 0
+            omit(node, "auth")      # the directory has recorded the restore's setting
+            node.headers = ADMIN.headers if enabled else {}
+            node.start()
+            wait_for_key(node)
+            assert anonymous_status(node) == expected
+
+
+def test_the_users_of_an_open_cluster_are_restored_without_the_setting(tmp_path):
+    with running_cluster(tmp_path, 1, in_process=True) as cluster:
+        add_user(cluster, ADMIN.name, "admin", password=ADMIN.password)
+        backup = save_backup(cluster.leader(), tmp_path / "backup")
+    with Cluster(tmp_path / "new", 1, in_process=True) as cluster:
+        assert restore(backup, cluster, "node-1")[0] == 0
+        assert anonymous_status(cluster.start()) == 404
+
+
 def test_enabling_authentication_is_recorded_without_a_change_of_users(tmp_path):
     with running_cluster(tmp_path, 1, in_process=True) as cluster:
         (node,) = cluster
