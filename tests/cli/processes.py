@@ -13,7 +13,7 @@ def fastkv(endpoints: str, *arguments: str, stdin: bytes | None = None) -> tuple
     result = subprocess.run(
         [sys.executable, "-m", "fastkv", *arguments],
         cwd=ROOT,
-        env={**os.environ, "FASTKV_ENDPOINTS": endpoints},
+        env={**os.environ, **({"FASTKV_ENDPOINTS": endpoints} if endpoints else {})},
         input=stdin,
         capture_output=True,
         timeout=60,

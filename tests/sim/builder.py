@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeAddress, NodeConfig
-from fastkv.config.settings import ClusterSettings, Limits
+from fastkv.config.settings import ClusterSettings, Limits, ServerSettings
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.model.raft_log_types import HardState, Segment
@@ -179,7 +179,8 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     limits = Limits(request_timeout_ms=4 * plan.patience * plan.election_us // MS, memory_bytes=1 << 30)
     address = NodeAddress(HostPort(process.node_id, 9001), HostPort(process.node_id, 8081))
     cluster = ClusterSettings(name=process.world.name, nodes={process.node_id: address})
-    config = NodeConfig(process.node_id, cluster, limits=limits)
+    settings = ServerSettings(redis_pop_recovery=plan.recovers_pops)
+    config = NodeConfig(process.node_id, cluster, server=settings, limits=limits)
     service = NodeService(config, process.node, StatusSources(), process.links, connect=partial(ShardLink, process))
     server = RedisServer(config, process.node, service)
     if Feature.SENTINELS in plan.features:

@@ -182,6 +182,8 @@ class Plan:
     sites: tuple[str, ...] = (DEFAULT_SITE,)
     """The machines belong to these in turn."""
     site_delay_us: int = 0
+    recovers_pops: bool = True
+    """`server.redis_pop_recovery` for the connections to the Redis server."""
 
     def leader_lease_ns(self, election_ticks: int) -> int:
         """Return the shortest time, by another node's clock, in which a node can count an election timeout."""

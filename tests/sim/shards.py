@@ -46,7 +46,8 @@ class Deployment:
             plan, applications=1, snapshot_chunk_bytes=20_000, fault_us=tuple(2 * each for each in plan.fault_us),
             faults=tuple(each for each in plan.faults if each[0] != "wrong wall clock"),
         ).sized_for_keys()  # fmt: skip
-        self.plan = replace(self.plan, **settings)
+        # Without recovery, a repeated job proves a repeated write. tests/shards/load.py splits with recovery.
+        self.plan = replace(self.plan, recovers_pops=False, **settings)
         self.seed, self._has_faults, self._cancels, self._rivals = seed, faults, cancels, rivals
         self._standby_ahead_ms = standby_ahead_ms
         self.worlds, self.running, self.outcomes, self._cleanups = {}, [], [], ExitStack()

@@ -25,7 +25,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEY_BYTES
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport ESCAPE, Key, key_bytes, to_short
-from fastkv._core.state.memory.prefetch cimport prefetch
+from fastkv._core.state.memory.prefetch cimport prefetch as prefetch_line
 from fastkv._core.state.store.page_checksums cimport DATA_TREE, EXTENDED_TREE, Owner, PageChecksums
 from fastkv._core.state.store.page_format cimport (
     BIG, BRANCH, LEAF, LEVELS, NODE_HEADER, NO_PAGE, PAGE_HEADER, child_of, node_count, node_flags, node_key_bytes,
@@ -592,8 +592,8 @@ cdef class LmdbSearch(StoreLookup):
         while low < high:
             middle = (low + high) // 2
             if is_branch:       # both nodes that the next step may compare; a leaf has just been read in full
-                prefetch(at + node_offset(at, (low + middle) // 2))
-                prefetch(at + node_offset(at, (middle + high) // 2))
+                prefetch_line(at + node_offset(at, (low + middle) // 2))
+                prefetch_line(at + node_offset(at, (middle + high) // 2))
             node = self.node_at(at, middle)
             if node == NULL:
                 return NULL
