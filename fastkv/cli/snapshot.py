@@ -365,8 +365,8 @@ def restore(
     """Restore FILE into the data directory of one node of a new cluster.
 
     Run this for every node in the configuration, with the same FILE and options, then start the nodes. The data
-    directory must not exist yet. The new cluster's name must differ from the old one. If FILE is `-`, it is read from
-    standard input.
+    directory must not exist yet, unless this repeats the restore that has created it. The new cluster's name must
+    differ from the old one. If FILE is `-`, it is read from standard input.
 
     If a majority of the nodes is permanently lost, FILE may be the data directory of a stopped surviving node. The new
     cluster gets all of that node's data, including its entire log. Writes that only the other nodes had are lost.
@@ -410,6 +410,8 @@ def restore(
         print_json(done)
         return
     click.echo(f"restored {done['directory']}: {done['node']} of cluster {done['cluster']}")
+    if done["repeated"]:
+        click.echo("an earlier run has restored the same data, so the directory is unchanged")
     if "leases" in done:
         name = done["from"]["file"]
         click.echo(f"from etcd snapshot {name}, at revision {done['revision']}, with {done['leases']:,} leases")

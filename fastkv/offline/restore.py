@@ -47,6 +47,7 @@ from fastkv.offline.etcd_snapshot import open_snapshot
 from fastkv.offline.etcd_source import EtcdSource
 from fastkv.offline.pipe import Pipe
 from fastkv.offline.postgres_source import PostgresSource, open_source
+from fastkv.offline.repeated_restore import check_unused, confirm_repetition, restored_backup
 from fastkv.offline.replay import Replay
 from fastkv.offline.shard_restore import mark_restored
 from fastkv.offline.surviving_node import SurvivingNode
@@ -56,7 +57,7 @@ from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
 from fastkv.storage.directory import SECURED_FILE, DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file, write_durably
-from fastkv.storage.identity import IDENTITY_FILE, read_identity
+from fastkv.storage.identity import IDENTITY_FILE
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
@@ -68,7 +69,7 @@ from fastkv.storage.lmdb.snapshot import (
     reserve_lock_file,
     set_meta,
 )
-from fastkv.storage.restore_origin import RestoreOrigin, member_disks, read_origin, write_origin
+from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 from fastkv.support.file_kinds import BBOLT, identify_file
@@ -147,14 +148,6 @@ def restore(
         with _new_directory(plan.config) as directory:
             _create_store(plan, source, directory.store_path, stage)
             return _finish_directory(plan, source, directory, stage)
-
-
-def restored_backup(config: NodeConfig) -> str | None:
-    """Return the identity of the backup that a node was restored from; empty if unknown, and None if it was not."""
-    identity = read_identity(path) if (path := config.data_dir / IDENTITY_FILE).exists() else {}
-    if identity.get("cluster") != config.cluster.name or not identity.get("restored"):
-        return None
-    return origin.backup if (origin := read_origin(config.data_dir)) else ""
 
 
 def _restore_pipe(plan: RestorePlan, pipe: Pipe, stage: Stage) -> dict[str, Any]:
@@ -249,7 +242,12 @@ def _check_source(plan: RestorePlan, source: Source) -> None:
 
 
 def _check_target(plan: RestorePlan) -> None:
-    _check_empty(plan.config.data_dir)
+    if restored_backup(plan.config) is None:
+        _check_empty(plan.config.data_dir)
+    else:
+        _check_not_in_use(plan.config.data_dir, f"a node is running on {plan.config.data_dir}")
+        if not plan.standby:        # a standby is meant to continue from the backup
+            check_unused(plan.config)
     check_not_nested(plan.config.data_dir)
     if plan.target != RestoreTarget() and plan.archive is None:
         raise RestoreRefused(f"restoring to {plan.target} requires the log archive: pass --archive")
@@ -305,14 +303,19 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
     if not 0 <= source.time_lag_ms <= LAG_MARGIN_MS:      # a node without a lag file assumes this margin
         write_lag(directory.path, source.time_lag_ms)
     directory.record_restore(_fingerprint(cluster, meta))
-    _check_empty(target)
-    directory.path.rename(target)
+    if is_repeated := restored_backup(config) is not None:
+        disk = confirm_repetition(target, directory, may_have_run=plan.standby)
+    else:
+        disk = directory.disk
+        _check_empty(target)
+        directory.path.rename(target)
     sync_directory(target.parent)
     return {
         "directory": str(target),
         "cluster": cluster,
         "node": node_id,
-        "disk": f"{directory.disk:016x}",
+        "disk": f"{disk:016x}",
+        "repeated": is_repeated,
         "restored": directory.restored,
         "members": [member.node_id for member in members.members],
         "from": {"file": str(plan.file), "cluster": source.cluster, "index": source.index, "revision": source.revision},

@@ -172,7 +172,7 @@ def test_a_refused_command_changes_nothing(old: Cluster, backup: Path, tmp_path:
     data.mkdir(parents=True)
     assert restore(backup, new, "node-1")[0] == 0, "an empty directory will do"
     files = {path: path.stat().st_mtime_ns for path in data.rglob("*")}
-    status, said = restore(backup, new, "node-1")
+    status, said = restore(backup, new, "node-1", "--bump-revision", "7")
     assert (status, said["code"]) == (1, "RESTORE_REFUSED")
     assert "not empty" in said["error"]
     assert files == {path: path.stat().st_mtime_ns for path in data.rglob("*")}

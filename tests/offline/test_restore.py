@@ -16,6 +16,7 @@ from fastkv.errors import BadArchive, DataElsewhere, NewerVersion, RestoreRefuse
 from fastkv.kv.store import StoreMeta
 from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.offline.check import check
+from fastkv.offline.pipe import Pipe
 from fastkv.offline.restore import RestorePlan, RestoreTarget, restore
 from fastkv.raft import Member, Membership
 from fastkv.storage.archive import TIMES_FILE
@@ -348,6 +349,39 @@ def test_a_non_empty_directory_is_left_unchanged(plan: RestorePlan) -> None:
     with pytest.raises(RestoreRefused, match="is not empty"):
         restore(plan)
     assert [path.read_text() for path in plan.config.data_dir.iterdir()] == ["mine"]
+
+
+def files_of(plan: RestorePlan) -> dict[Path, bytes]:
+    paths = plan.config.data_dir.parent.rglob("*")
+    return {path: path.read_bytes() for path in paths if path.is_file() and path.name != "LOCK"}
+
+
+def test_only_the_same_restore_can_be_repeated_and_it_changes_nothing(old: Old, plan: RestorePlan) -> None:
+    first, files, cluster = restore(plan), files_of(plan), plan.config.cluster
+    assert (first["repeated"], restore(plan)) == (False, first | {"repeated": True})
+    with old.backup.open("rb") as stream:
+        assert restore(replace(plan, file=Pipe(stream, "standard input")))["disk"] == first["disk"]
+    swapped = {**cluster.nodes, "node-2": cluster.nodes["node-3"], "node-3": cluster.nodes["node-2"]}
+    moved = replace(plan.config, cluster=replace(cluster, nodes=swapped))
+    for other in replace(plan, archive=old.archive), replace(plan, bump=BUMP + 1), replace(plan, config=moved):
+        with pytest.raises(RestoreRefused, match="restored with other data, options or nodes"):
+            restore(other)
+    assert files_of(plan) == files
+
+
+def test_a_restore_is_not_repeated_on_a_node_that_has_run(plan: RestorePlan) -> None:
+    index, path = restore(plan)["first_index"] - 1, plan.config.data_dir
+    with DataDirectory.open(path, cluster="new", node_id=NODE), pytest.raises(RestoreRefused, match="is running"):
+        restore(plan)
+    wal = Wal(path / "wal", cluster="new", node_id=NODE, keep_above=index, segment_bytes=65536)
+    builder = BatchBuilder()
+    builder.append(*entry(2))
+    write(wal, Segment(index + 1, 4, builder.take()), hard_state=HardState(4, NODE, index))
+    wal.close()
+    files = files_of(plan)
+    with pytest.raises(RestoreRefused, match="has run since"):
+        restore(plan)
+    assert files_of(plan) == files
 
 
 def test_a_restore_into_a_node_directory_is_rejected(plan: RestorePlan) -> None:

@@ -105,8 +105,7 @@ class NewCluster:
             )
         if status:
             raise RestoreRefused(
-                f"--deploy exited with status {status} for {node_id} of {self.name!r}; fix that, and repeat. If an "
-                "earlier attempt has restored the node, just start it"
+                f"--deploy exited with status {status} for {node_id} of {self.name!r}; fix that, and repeat"
             )
 
     def _start_here(self, stopped: list[str], backup: Path, launch: Launch) -> None:
@@ -130,7 +129,8 @@ class NewCluster:
 
 def _restore_once(backup: Path, node: NodeConfig, flags: list[str]) -> None:
     """Restore a node, unless an interrupted command has restored it from the same backup."""
-    from fastkv.offline.restore import RestorePlan, restore, restored_backup
+    from fastkv.offline.repeated_restore import restored_backup
+    from fastkv.offline.restore import RestorePlan, restore
 
     found, identity = restored_backup(node), read_trailer(backup).identity
     if found is None:
