@@ -122,7 +122,7 @@ class Deployment(ExitStack):
 
     def begin(self, source, standby):
         """Begin a split, and return its standby, which is restored but not started."""
-        self.run("shard", "split", "begin", "--endpoints", source.endpoints)
+        self.run("shard", "split", "begin", "--yes", "--endpoints", source.endpoints)
         return self.restore(self.save(source), standby, "--standby")
 
     def finish(self, standby):

@@ -127,7 +127,7 @@ def test_a_shard_is_replaced_only_once_it_has_stopped(deployment):
 @pytest.mark.long
 def test_the_backup_of_a_split_is_not_restored_without_its_new_shard(deployment):
     (a,), d = deployment.start(a=1), deployment.add("d")
-    deployment.run("shard", "split", "begin")
+    deployment.run("shard", "split", "begin", "--yes")
     deployment.restore(backup := deployment.save(a), d, "--standby").start()
     deployment.finish(d)
     a.close()

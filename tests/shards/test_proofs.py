@@ -105,6 +105,22 @@ def test_finish_takes_only_the_standby_and_ends_the_split(deployment):
     assert "since an earlier split" in refusal(d.endpoints)
 
 
+def test_a_split_is_repeated_after_its_node_was_restored_and_after_it_has_run(deployment, tmp_path):
+    (source,), standby = deployment.start(a=1), deployment.add("d")
+    deployment.run("put", HIGH, "1")
+    restore = f"{shlex.quote(sys.executable)} -m fastkv snapshot restore - --config {standby.config} $FLAGS"
+    split = "shard", "split", "run", "--yes", "--config", standby.config, "--directory", tmp_path, "--wait", 60
+    for has_run in False, False, True:
+        if has_run:
+            standby.start()
+            standby.close()
+        assert "exited with status 7" in deployment.refusal(*split, "--deploy", f"{restore} && exit 7")
+    standby.start()
+    assert deployment.run(*split, "--deploy", "exit 7") == "shard d serves slots 8192-16383\n"
+    deployment.wait_until_serving(source, standby)
+    assert deployment.run("incr", HIGH) == "2\n"
+
+
 def test_a_standby_with_the_schema_of_its_source_gets_no_slots(deployment, server, tmp_path):
     storage = postgres_settings(server.dsn, tmp_path)
     storage["postgres"] |= {"schema": "shared_by_mistake"}

@@ -133,7 +133,7 @@ def test_a_split_is_cancelled_before_the_release(deployment):
     restore = ["snapshot", "restore", deployment.save(source), "--standby", "--config", standby.config]
     assert "after `fastkv shard split begin`" in deployment.refusal(*restore, "--node-id", "node-1")
     for slots, reason in ("0-16383", "some but not all"), ("9-1", "invalid slots '9-1'"):
-        assert reason in deployment.refusal("shard", "split", "begin", "--slots", slots)
+        assert reason in deployment.refusal("shard", "split", "begin", "--yes", "--slots", slots)
     deployment.begin(source, standby).start()
     for row in deployment.status(source, standby).values():
         assert "split finish" in row["advice"]

@@ -43,7 +43,7 @@ def test_each_leader_is_killed_at_each_step(tmp_path):
         with deployment.client() as kv:
             kv.put_many((f"swept:{number}", "") for number in range(400_000))
         with Load(deployment, source, 1_000_000).running() as load:
-            deployment.run("shard", "split", "begin")
+            deployment.run("shard", "split", "begin", "--yes")
             replace_leaders(source)
             deployment.begin(source, standby)
             replace_leaders(source)
@@ -75,7 +75,7 @@ def test_the_command_is_killed_at_each_step(deployment, tmp_path):
     (source,), standby = deployment.start(a=3), deployment.add("d", 3)
     first, _, last = standby
     deployment.callback(deployment.attempt, "cluster", "stop", "--data-dir", first.data_path.parent)
-    arguments = ["shard", "split", "run", "--config", standby.config, "--directory", tmp_path]
+    arguments = ["shard", "split", "run", "--yes", "--config", standby.config, "--directory", tmp_path]
     arguments += ["--endpoints", source.endpoints, "--base-redis-cluster-port", str(free_ports(3)[0])]
 
     def own_state():

@@ -25,7 +25,7 @@ CROSSING = "redis.call('keys', '*') redis.call('get', '{a}') redis.call('get', '
 
 def report(deployment):
     """Begin and cancel a split. Return the text of the report, and the count and the example of each finding."""
-    result = deployment.attempt("shard", "split", "begin")
+    result = deployment.attempt("shard", "split", "begin", "--yes")
     assert result.exit_code == 0, result.output
     deployment.run("shard", "split", "cancel")
     by_text = {finding.what: finding for finding in Finding}
@@ -122,7 +122,7 @@ def test_the_record_starts_with_open_clients_survives_a_kill_and_ends_with_undo(
     assert (report(deployment)[1], f"{TRIAL_FILE} is ignored" in node.log_text()) == ({}, True)
 
 
-def test_a_terminal_is_asked_before_the_first_split_only(deployment):
+def test_only_the_first_split_must_be_confirmed(deployment):
     (source,), standby = deployment.start(a=1), deployment.add("d")
 
     def on_terminal(answer, *arguments):
@@ -139,6 +139,9 @@ def test_a_terminal_is_asked_before_the_first_split_only(deployment):
             os.close(terminal)
         return done.returncode, "Split shard a?" in done.stderr, states(source.leader())["a"]
 
+    for arguments in ["begin"], ["run", "--config", standby.config]:
+        result = deployment.attempt("shard", "split", *arguments)
+        assert (result.exit_code, "pass --yes" in result.stderr, states(source.leader())["a"]) == (2, True, "serving")
     assert on_terminal(b"n\n", "run", "--config", standby.config) == (1, True, "serving")
     assert on_terminal(b"n\n", "begin", "--yes") == (0, False, "splitting")
     deployment.run("shard", "split", "cancel")

@@ -100,7 +100,7 @@ def test_one_shard_is_not_taken_for_all_keys(site, tmp_path):
 
 def test_a_restore_explains_the_wrong_input_and_a_forgotten_standby_flag(site, tmp_path):
     restore = ("snapshot", "restore", "--config", site.add("copy").config, "--node-id", "node-1")
-    site.run("shard", "split", "begin", "--endpoints", site.a.endpoints)
+    site.run("shard", "split", "begin", "--yes", "--endpoints", site.a.endpoints)
     file = site.save(site.a)
     site.run("shard", "split", "cancel", "--endpoints", site.a.endpoints)
     assert "fastkv shard restore" in site.refusal(*restore, file.parent)

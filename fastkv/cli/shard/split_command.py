@@ -75,7 +75,7 @@ def run(
         new, source = NewCluster(clusters, config), asyncio.run(clusters.select(endpoints, name))
         if new.name == source.cluster.name:
             raise click.UsageError(f"{config} names the source, {new.name!r}: give it another cluster.name")
-        confirm_first_split(clusters, source, confirmed=yes)
+        confirm_first_split(clusters, source, confirmed=yes, as_json=as_json)
         pattern = f"{source.record.deployment if source.record else ''}-{source.disks[0]}-{{}}.fkvbackup"
         if existing := next((shard for shard in source.shards if shard.name == new.name), None):
             _require_same_split(existing, new.addresses.values(), source, slots)
@@ -132,7 +132,7 @@ def begin(name: str, slots: str | None, yes: bool, endpoints: str, timeout_s: fl
     clusters = Clusters(timeout_s)
     with exit_on_error(as_json=as_json):
         found = asyncio.run(clusters.select(endpoints, name))
-        confirm_first_split(clusters, found, confirmed=yes)
+        confirm_first_split(clusters, found, confirmed=yes, as_json=as_json)
         source = found.cluster
         begun = asyncio.run(until_done(partial(steps.begin, clusters, source, slots), timeout_s, report))
         moving = format_slots(begun.slots)

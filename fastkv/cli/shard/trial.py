@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.output import escape_for_terminal
+from fastkv.cli.output import Exit, escape_for_terminal, fail
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.errors import FastKVError
 from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardStage
@@ -17,11 +17,11 @@ from fastkv.wire.shards import Description
 LATE_START_S = 60
 """A record that starts this much later than another node's is reported as incomplete."""
 
-yes_option = click.option("--yes", is_flag=True, help="Before the first split, do not prompt for confirmation.")
+yes_option = click.option("--yes", is_flag=True, help="Confirm the first split, which otherwise prompts.")
 
 
-def confirm_first_split(clusters: Clusters, source: Description, *, confirmed: bool) -> None:
-    """Print the report, unless this is a later split or has begun. On a terminal, raise Abort if the user declines."""
+def confirm_first_split(clusters: Clusters, source: Description, *, confirmed: bool, as_json: bool) -> None:
+    """Print the report, unless this is a later split or has begun. Exit unless the user confirms."""
     if source.state not in (ShardStage.SERVING, ShardStage.SWEEPING) or source.cluster.slots != ALL_SLOTS:
         return
     try:
@@ -30,8 +30,12 @@ def confirm_first_split(clusters: Clusters, source: Description, *, confirmed: b
         lines = [f"warning: cannot ask the nodes which requests a split would break: {error}"]
     for line in lines:
         click.echo(escape_for_terminal(line.encode()), err=True)
-    if not confirmed and sys.stdin.isatty():
-        click.confirm(f"Shards never merge. Split shard {source.cluster.name}?", abort=True, err=True)
+    if confirmed:
+        return
+    if as_json or not sys.stdin.isatty():
+        message = "shards never merge, and nothing was changed: pass --yes to confirm the first split"
+        fail(message, "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
+    click.confirm(f"Shards never merge. Split shard {source.cluster.name}?", abort=True, err=True)
 
 
 async def _fetch(clusters: Clusters, shard: Shard) -> dict[str, Any]:
