@@ -119,6 +119,14 @@ def test_a_new_master_is_named_only_when_the_peers_know_it(nodes: Nodes) -> None
     assert all(nodes.view(name).is_settled for name in NODES)
 
 
+def test_a_peer_that_is_not_a_member_need_not_agree(nodes: Nodes) -> None:
+    nodes.change(membership=LEADING.membership.without([LEADING.membership.members[1]]))
+    nodes.trackers[SECOND] = nodes.start(SECOND)        # it waits to join, and names no master
+    for name in FIRST, THIRD:
+        view = nodes.view(name)
+        assert (SECOND in view.status.peers, SECOND in view.nodes, view.is_settled) == (True, False, True)
+
+
 def test_a_node_without_a_link_to_the_master_relies_on_its_peers(nodes: Nodes) -> None:
     nodes.broken.add((SECOND, FIRST))
     assert nodes.masters_after(1) == {FIRST}
