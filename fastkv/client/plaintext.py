@@ -18,11 +18,13 @@ def require_loopback(address: Address, peer: str) -> None:
     if not ip_address(peer).is_loopback:
         raise TlsRequired(
             f"refusing to send a password or token to {address} without TLS: pass the nodes' CA with --ca or tls=. If "
-            "nobody else can read this network, pass --trusted-network or trusted_network=True, or on a node, set "
+            "you trust this network, pass --trusted-network or trusted_network=True, or on a node, set "
             "security.insecure"
         )
 
 
 def has_password(admin_request: bytes) -> bool:
-    """Return whether the body of an ADMIN request contains a password."""
-    return bool(json.loads(admin_request).get("password"))
+    """Return whether the body of an ADMIN request contains a password, also in one of its `changes`."""
+    objects: list[dict[str, object]] = []
+    json.loads(admin_request, object_hook=objects.append)
+    return any(each.get("password") for each in objects)

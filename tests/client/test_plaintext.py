@@ -112,6 +112,9 @@ def test_an_anonymous_client_sends_no_new_password(tmp_path):
         create = ("user", "set", "alice", "--role", "admin", "--password")
         with fastkv.connect(remote, timeout=60) as kv:
             assert "without TLS" in command(remote, *create, stdin="a long password\n").stderr
+            changes = [{"set": "role", "name": "web"}, {"set": "user", "name": "bob", "password": "a long password"}]
+            with pytest.raises(TlsRequired):
+                kv.admin({"do": "rules", "changes": changes})
             assert not kv.admin({"do": "access"})["users"]
             assert command(remote, *create, "--trusted-network", stdin="a long password\n").returncode == 0
             assert list(kv.admin({"do": "access"})["users"]) == ["alice"]
