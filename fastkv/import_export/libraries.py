@@ -16,7 +16,7 @@ def library_name(source: bytes) -> str:
     return match[1].decode() if match else escape_bytes(source[:80])
 
 
-def sources_by_name(listing: Iterable[list[Any]]) -> dict[str, bytes]:
+def sources_by_name(reply: Iterable[list[Any]]) -> dict[str, bytes]:
     """Return the libraries in the RESP2 reply to LIST_LIBRARIES."""
-    described = (dict(zip(cells[::2], cells[1::2], strict=True)) for cells in listing)
+    described = (dict(zip(cells[::2], cells[1::2], strict=True)) for cells in reply)
     return {each[b"library_name"].decode(): each[b"library_code"] for each in described}

@@ -82,13 +82,13 @@ class Documents:
         nbytes = sum(len(command[-1]) for copy in self._copies for _, command in copy.writes)
         self._page_size = max(1, min(2 * self._page_size, MAX_PAGE_DOCUMENTS, len(page) * PAGE_BYTES // (nbytes + 1)))
 
-    def take_due(self, replication_id: str, offset: int) -> list[list[Write]]:
+    def take_ready(self, replication_id: str, offset: int) -> list[list[Write]]:
         """Return the writes of each document that was read at this position of the stream."""
-        due = []
+        ready = []
         while self._copies and self._copies[0].position.offset <= offset:
             if (copy := self._copies.popleft()).position == (replication_id, offset):      # otherwise the mark stays
-                due.append(copy.writes)
-        return due
+                ready.append(copy.writes)
+        return ready
 
     def _read(self, page: Sequence[tuple[int, bytes]]) -> list[_Copy]:
         commands: list[Command] = []

@@ -228,9 +228,9 @@ class _Stream:
     def add_documents(self) -> bool:
         """Add the documents that were read at the end of the last change, and return whether there are any."""
         last = self.last
-        due = self.documents.take_due(self.link.replication_id, last.offset)
-        self.pending += (Change(writes, last.offset, last.selected_db, last.in_transaction) for writes in due)
-        return bool(due)
+        ready = self.documents.take_ready(self.link.replication_id, last.offset)
+        self.pending += (Change(writes, last.offset, last.selected_db, last.in_transaction) for writes in ready)
+        return bool(ready)
 
     def read(self, wait_s: float) -> list[tuple[list[bytes], int]]:
         """Return the next commands, each with the offset of its end."""
