@@ -87,8 +87,9 @@ class Download:
                 yield got
         except _ConnectionClosed:
             raise Unavailable(
-                f"{self.node_id} closed the connection before the backup was complete: it is stopping, or it needed "
-                "the disk space that the backup held (see its log). Retry; a faster disk or network helps"
+                f"{self.node_id} closed the connection before the backup was complete: it is stopping, it needed "
+                "the disk space that the backup held, or its store is corrupt (see its log). "
+                "Retry; a faster disk or network helps"
             ) from None
 
     def close(self) -> None:

@@ -2,7 +2,7 @@
 
 The file is identical to the one that `backup_file.BackupWriter` writes, but is verified less: only its length, and that
 its meta record is intact and matches the announcement. Recomputing the state hash from the records needs the server's
-code. The node does that before it sends the backup, and `fastkv snapshot status` and `restore` do it again.
+code. The node verifies what it sends, and `fastkv snapshot status` and `restore` verify the file.
 """
 
 import os

@@ -1,8 +1,9 @@
 """Streams LMDB's compacting copy of the store directly to a client's socket, without a temporary file.
 
 A thread opens one read transaction and verifies the store at that transaction, which also gives the size of the copy.
-LMDB then writes the copy to the socket; no byte passes through the interpreter. The checksum is not known in advance,
-so the state hash identifies the copy, and the receiver verifies it.
+LMDB then writes the copy to a pipe, which is spliced to the socket; no byte passes through the interpreter. The
+checksum is not known in advance, so the state hash identifies the copy. Only some receivers can verify that, and a page
+may be corrupted during a long transfer. So the last byte is withheld until the pages have been verified again.
 
 A temporary file would be easier on the store, because an open transaction pins its pages. But a backup must
 have little effect on a running node's writes, and writing, syncing, reading and verifying a second copy on the same
@@ -13,11 +14,15 @@ With an `Encoder`, the thread sends the same transaction in another format inste
 """
 
 import contextlib
+import fcntl
+import os
 import queue
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from io import FileIO
 from pathlib import Path
 
 import lmdb
@@ -27,11 +32,12 @@ from fastkv.errors import DamagedStore, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import StreamInfo as StreamInfo
 from fastkv.storage.lmdb.format import DATA_FILE, KIND
-from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, verify
+from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, raise_corrupt, verify
 from fastkv.storage.lmdb.views import StoreTrees, map_address
 
 IDLE_TIMEOUT_S = 60.0
 """A stream is aborted if the client does not start the download within this time."""
+CHUNK_BYTES = 1 << 20
 
 TOO_SLOW = "the store needs the space that the backup pins; retry with a faster disk or network"
 CLOSING = "the store is closed"
@@ -161,9 +167,28 @@ class LmdbStream:
         if receiver is None:
             raise StreamAborted(self._abort_reason)
         if self._encoder is None:
-            self._environment.copyfd(receiver.fileno(), compact=True, txn=transaction)
+            last_byte = self._send_all_but_last_byte(transaction, receiver)
+            self._verify_again(found)
+            receiver.sendall(last_byte)
         else:
             self._encode(self._encoder, found, receiver)
+
+    def _send_all_but_last_byte(self, transaction: lmdb.Transaction[bytes], receiver: socket.socket) -> bytes:
+        read_end, write_end = os.pipe()
+        with ThreadPoolExecutor(1, "splice") as pool, FileIO(write_end, "w") as sink:
+            spliced = pool.submit(_splice, FileIO(read_end), receiver, self.info.nbytes - 1)
+            with contextlib.suppress(PermissionError):      # a smaller pipe only takes more system calls
+                fcntl.fcntl(sink, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
+            self._environment.copyfd(sink.fileno(), compact=True, txn=transaction)
+        return spliced.result()
+
+    def _verify_again(self, found: StoreReport) -> None:
+        _, checksums = found.verified_pages()
+        with self._file.open("rb", buffering=0) as file:        # through the page cache, as LMDB has read it
+            for first in range(0, checksums.pages, CHUNK_BYTES // found.page_bytes):
+                self._check_not_aborted()
+                if pages := checksums.mismatches(first, file.read(CHUNK_BYTES)):
+                    raise_corrupt(self._file, found.page_bytes, pages[0])
 
     def _encode(self, encoder: Encoder, found: StoreReport, receiver: socket.socket) -> None:
         sent_bytes = 0
@@ -180,6 +205,14 @@ class LmdbStream:
     def _check_not_aborted(self) -> None:
         if self._abort_reason:
             raise StreamAborted(self._abort_reason)
+
+
+def _splice(source: FileIO, receiver: socket.socket, nbytes: int) -> bytes:
+    """Move `nbytes` from a pipe to a socket, and return the rest. Close the pipe, so that its writer never hangs."""
+    with source:
+        while nbytes and (moved := os.splice(source.fileno(), receiver.fileno(), nbytes)):
+            nbytes -= moved
+        return source.readall()
 
 
 class StreamRegistry:

@@ -217,6 +217,20 @@ def test_closing_the_store_aborts_the_stream(tmp_path: Path) -> None:
     client.socket.close()
 
 
+def test_a_stream_stays_incomplete_if_the_store_is_corrupted_during_the_transfer(tmp_path: Path) -> None:
+    with OpenStore(tmp_path / "store") as opened:
+        opened.write(LARGE, 1)
+        stream = begin(opened)
+        data = tmp_path / "store" / "data.mdb"
+        patch(data, data.read_bytes().rindex(LARGE[b"003999"]), b"corrupt")
+        client = StreamClient(stream)
+        with client.socket:
+            received = client.take(stream.info.nbytes - 1)
+            assert b"corrupt" in received
+            assert isinstance(wait_for_end(opened, client), DamagedStore)
+            assert client.take(1) == b""
+
+
 def test_a_corrupt_store_is_not_sent(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store") as opened:
         opened.write(numbered(400), 1)
