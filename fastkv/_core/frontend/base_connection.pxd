@@ -1,10 +1,13 @@
 # The output side of a TCP connection. See base_connection.pyx.
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.rate_limit cimport Pacer, RateLimiter
 from fastkv._core.frontend.replies cimport Sink
+
+cdef enum:
+    LONG_REPLY_BYTES = 32 << 10         # to copy a longer reply into `out` costs more than a system call of its own
 
 
 cdef class BaseConnection(Sink):
@@ -45,6 +48,8 @@ cdef class BaseConnection(Sink):
     # threshold).
     cdef bint is_congested(self, Py_ssize_t extra_bytes) except -1
     cdef int send(self) except -1
+    # Send the buffered replies, and then more bytes from where they are. Only what the kernel leaves is copied.
+    cdef int send_with(self, const uint8_t* more, Py_ssize_t more_bytes) except -1
     # Pass bytes to the transport without copying them. `out` must be empty or be cleared by the caller.
     cdef int enqueue(self, bytes data) except -1
     # Called once a second while the client reads nothing. Returns whether that second counts towards the timeout.

@@ -13,14 +13,20 @@ from asyncio import get_running_loop
 from time import monotonic
 
 from libc.errno cimport EAGAIN, EINTR, errno
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.string cimport memset
+from posix.uio cimport iovec
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.rate_limit cimport RateLimiter, begin_in_both
 from fastkv._core.frontend.replies cimport Outbox, Sink
 
 cdef extern from "<sys/socket.h>" nogil:
+    struct msghdr:
+        iovec* msg_iov
+        size_t msg_iovlen
     ssize_t c_send "send"(int fd, const void* data, size_t nbytes, int flags)
+    ssize_t sendmsg(int fd, const msghdr* message, int flags)
     int MSG_DONTWAIT
     int MSG_NOSIGNAL
 
@@ -158,13 +164,16 @@ cdef class BaseConnection(Sink):
 
     cdef int send(self) except -1:
         """Send the buffered replies."""
+        return self.send_with(NULL, 0)
+
+    cdef int send_with(self, const uint8_t* more, Py_ssize_t more_bytes) except -1:
         cdef ssize_t sent = 0
-        if self.transport is None or not self.out.length:
+        if self.transport is None or not (self.out.length or more_bytes):
             return 0
         if self.queued and self.transport.get_write_buffer_size() == 0:
             self.queued = False
         if self.direct and not self.queued:
-            sent = c_send(self.fd, self.out.data, self.out.length, MSG_DONTWAIT | MSG_NOSIGNAL)
+            sent = send_both(self.fd, self.out, more, more_bytes)
             if sent < 0:
                 if errno != EAGAIN and errno != EINTR:
                     self.out.clear()
@@ -173,7 +182,10 @@ cdef class BaseConnection(Sink):
                 sent = 0
         if sent < self.out.length:
             self.enqueue((<char*>self.out.data)[sent:self.out.length])
+        sent = max(0, sent - self.out.length)
         self.out.clear()
+        if sent < more_bytes:
+            self.enqueue((<const char*>more)[sent:more_bytes])
         return 0
 
     cdef int enqueue(self, bytes data) except -1:
@@ -223,6 +235,17 @@ cdef class BaseConnection(Sink):
         else:
             self.transport.pause_reading()
         return 0
+
+
+cdef inline ssize_t send_both(int fd, WriteBuffer out, const uint8_t* more, Py_ssize_t more_bytes) noexcept:
+    cdef iovec[2] parts
+    cdef msghdr message
+    if not more_bytes:
+        return c_send(fd, out.data, out.length, MSG_DONTWAIT | MSG_NOSIGNAL)
+    parts[0], parts[1] = iovec(out.data, out.length), iovec(<void*>more, more_bytes)
+    memset(&message, 0, sizeof(message))
+    message.msg_iov, message.msg_iovlen = parts, 2
+    return sendmsg(fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL)
 
 
 def send_directly(transport, int fd, bytes data not None):

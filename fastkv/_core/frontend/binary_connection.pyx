@@ -21,7 +21,7 @@ from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.recv_buffer cimport READ_BYTES
 from fastkv._core.frontend.replies cimport Outbox
-from fastkv._core.frontend.base_connection cimport BaseConnection
+from fastkv._core.frontend.base_connection cimport BaseConnection, LONG_REPLY_BYTES
 from fastkv._core.frontend.request_metrics cimport SlowKey, keep_key, read_clock, record_reply
 from fastkv._core.limits cimport Limit, refusal
 from fastkv._core.log.command cimport peek_key
@@ -279,6 +279,7 @@ cdef class BinaryConnection(BaseConnection):
         cdef bytes text
         cdef uint16_t error_status = Status.OK
         cdef uint32_t took_us
+        cdef bint is_long = body_bytes > LONG_REPLY_BYTES and opcode == Opcode.GET
         if opcode == Opcode.GET or opcode == Opcode.SCAN or opcode == Opcode.LEASES:
             if status == Status.OK and self.is_congested(0):
                 error_status = Status.OVERLOADED
@@ -301,7 +302,7 @@ cdef class BinaryConnection(BaseConnection):
             self.end_request()
         if self.transport is None:
             return 0                # the client has disconnected
-        at = self.out.extend(FRAME_HEADER_BYTES + head_bytes + body_bytes)
+        at = self.out.extend(FRAME_HEADER_BYTES + head_bytes + (0 if is_long else body_bytes))
         store_u32(at, <uint32_t>(head_bytes + body_bytes))
         at[4] = opcode
         at[5] = flags | <uint8_t>FrameFlag.RESPONSE
@@ -309,7 +310,9 @@ cdef class BinaryConnection(BaseConnection):
         store_u64(at + 8, request_id)
         if head_bytes:
             memcpy(at + FRAME_HEADER_BYTES, head, head_bytes)
-        if body_bytes:
+        if is_long:
+            self.send_with(body, body_bytes)
+        elif body_bytes:
             memcpy(at + FRAME_HEADER_BYTES + head_bytes, body, body_bytes)
         return self.mark_dirty()
 

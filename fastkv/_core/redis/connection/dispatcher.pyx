@@ -26,7 +26,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport EFFECTS_MIN_VERSION, Status
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.decimal cimport write_decimal
-from fastkv._core.frontend.base_connection cimport BaseConnection
+from fastkv._core.frontend.base_connection cimport BaseConnection, LONG_REPLY_BYTES
 from fastkv._core.frontend.request_metrics cimport STATUSES, record_reply
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.invariant cimport invariant
@@ -61,7 +61,6 @@ from fastkv._core.redis.requests import decode_list
 cdef enum:
     MAX_REQUESTS = 1 << 12          # without a reply
     MAX_TRAILER_BYTES = 1 << 18
-    LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
     BLOCKED_COPIES = 5              # of a blocked command, on its node and on the leader
     AWAITED_KEY_BYTES = 300         # in the leader's index
 
@@ -204,11 +203,10 @@ cdef class Dispatcher(BaseConnection):
         count_if_error(self, reply)
         if reply.nbytes <= LONG_REPLY_BYTES:
             return self.out.put(reply.at, reply.nbytes)
-        if self.deliveries is not None and self.deliveries.is_lingering:
+        if self.transport.is_closing() or self.deliveries is not None and self.deliveries.is_lingering:
             return 0
-        self.send()
-        self.activity.output_bytes += reply.nbytes
-        return self.enqueue(key_bytes(reply))
+        self.activity.output_bytes += self.out.length + reply.nbytes
+        return self.send_with(reply.at, reply.nbytes)
 
     cdef int follow_pop(self, uint64_t ticket) except -1:
         cdef Deliveries deliveries = deliveries_of(self)
