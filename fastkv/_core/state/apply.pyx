@@ -31,6 +31,7 @@ from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY, Quotas
 from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.capacity.usage cimport Usage
+from fastkv._core.state.changes.deleted_ranges cimport DeletedRanges
 from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader, has_few_effects
 from fastkv._core.state.field_timers cimport timer_deadline, timers_from
@@ -139,6 +140,7 @@ cdef class Table(Keyspace):
         self.newest_view = 0
         self.payload = WriteBuffer()
         self.dropped = WriteBuffer()
+        self.deleted_ranges = DeletedRanges()
         self.effects = EffectsReader()
         self.store_measure, self.quotas, self.recency = store_measure, Quotas(), Recency()
         self.restart(revision, key_count, state_hash, system_records)

@@ -3,6 +3,7 @@
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport PRIVATE_DB
 from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.limits cimport Limit, Limits
@@ -14,6 +15,7 @@ from fastkv._core.state.capacity.quotas cimport Quotas
 from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.delete_revisions cimport DeleteRevisions
+from fastkv._core.state.changes.deleted_ranges cimport DeletedRanges
 from fastkv._core.state.changes.history cimport Cause, Event, History
 from fastkv._core.state.leases cimport Lease, Leases
 from fastkv._core.state.memory.memtable cimport Memtable, Record, Slot
@@ -66,6 +68,7 @@ cdef class Keyspace:
     cdef readonly History history
     cdef readonly Leases leases
     cdef DeleteRevisions deletions
+    cdef DeletedRanges deleted_ranges
     cdef WriteBuffer payload         # payload of the last command
     cdef WriteBuffer txn_payload     # payload of the last transaction
     cdef list views                  # revisions of the open views, in opening order
@@ -106,6 +109,9 @@ cdef class Keyspace:
     # Return whether a cold record can be waited for without blocking the event loop.
     cdef inline bint can_wait(self) noexcept:
         return self.fiber is not None or self.may_restart
+
+    cdef inline bint has_private_records(self) noexcept:
+        return self.key_counts.counts[<int>PRIVATE_DB] != 0
 
     # Attach a key to its new lease field. Either field may be 0.
     cdef inline int move_lease(self, Key key, uint64_t old_lease, uint64_t lease) except -1:

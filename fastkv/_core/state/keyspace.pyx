@@ -388,6 +388,8 @@ cdef class Keyspace:
                 change.status = Status.QUOTA_EXCEEDED
         result.status = change.status
         if change.mutation == Mutation.KEEP or change.status != Status.OK:
+            if old.record == NULL and operation.argument == Argument.NOTHING and self.has_private_records():
+                self.deleted_ranges.pending.append((key_bytes(key), key_bytes(key) + b"\0"))
             return 0
         if change.payload_len:           # copy it: it may point into the record that is overwritten below
             self.payload.clear()
@@ -624,6 +626,8 @@ cdef class Keyspace:
         return 0
 
     cdef int finish_entry(self, bint changed) except -1:
+        if self.deleted_ranges.pending:
+            self.deleted_ranges.commit(self.revision + 1)
         if changed:
             self.revision += 1
         if self.deletions.needs_commit:

@@ -125,6 +125,7 @@ cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* r
     if status != Status.OK:
         if usage.changed:
             keys.rollback()
+        keys.deleted_ranges.pending.clear()
         result.status, result.revision = status, keys.revision
         return 0
     result.payload, result.payload_len = out.data, <uint32_t>out.length
@@ -527,6 +528,8 @@ cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) ex
     finally:
         keys.blocking = blocking
         walk.close()
+    if keys.has_private_records():
+        keys.deleted_ranges.pending.append((span.start, span.end))
     return Status.OK
 
 

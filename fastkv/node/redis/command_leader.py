@@ -148,8 +148,8 @@ class CommandLeader:
 
     @property
     def _has_deletions(self) -> bool:
-        """Whether keys must be evicted or fields have expired. Unlike garbage, clients may be waiting for these."""
-        if self._quotas.needs_eviction:
+        """Whether keys must be evicted, fields have expired, or copies of pops must go. Garbage is less urgent."""
+        if self._quotas.needs_eviction or self._executor.has_obsolete_copies:
             return True
         return self.ms_until_field_expiry() <= 0
 

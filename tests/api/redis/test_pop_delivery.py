@@ -9,8 +9,10 @@ import pytest
 from fastkv._core.codes import Status
 from fastkv._core.redis.connection import pop_tickets
 from fastkv.api.redis import pop_delivery
+from fastkv.api.redis.commands import databases
 from tests.api.redis.client import Client
 from tests.api.redis.served import Served
+from tests.framework.cluster import eventually
 
 CACHING = ["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES"]
 """These leave the next command to the session."""
@@ -112,6 +114,16 @@ def test_a_release_whose_batch_is_refused_is_sent_again(served):
         served.node.call(lambda: ingress.refuse_open_writes(Status.OVERLOADED))
     assert isinstance(worker.answer(), Exception)
     assert (remaining(served), private_records(served)) == ([b"b", b"c"], 0)
+
+
+@pytest.mark.usefixtures("stopped_time")
+def test_a_flush_in_batches_drops_the_copies_from_an_emptied_list(served, monkeypatch):
+    monkeypatch.setattr(databases, "_exceeds_memory", lambda *_: True)
+    worker = served.connect("LPOP q 3")
+    assert kept_records(served) == 1
+    served.connect("FLUSHDB")
+    eventually(lambda: kept_records(served) == 0, within_s=30, what="the copies to be dropped")
+    assert worker.replies("EXISTS q") == [0]
 
 
 def test_clients_cannot_send_the_internal_commands(served):

@@ -121,13 +121,18 @@ cdef class Executor:
         return bool(self.queue or self.woken or self.workspace.ready or self.ended)
 
     def is_idle(self):
-        """Return whether `run` has nothing to do: no job, garbage or eviction, and no field that will expire."""
+        """Return whether `run` has nothing to do: no job, garbage, deletion or eviction, and no field that will expire."""
         cdef Keyspace table = self.workspace.table
         if len(self.queue) or len(self.woken) or self.workspace.ready or self.ended:
             return False
-        if table.has_garbage or table.first_timer is not None:
+        if table.has_garbage or table.first_timer is not None or self.engine.copies.has_deletions():
             return False
         return not table.quotas.evicting_count or not table.quotas.needs_eviction
+
+    @property
+    def has_obsolete_copies(self):
+        """Whether another API has deleted a key that has copies of popped elements."""
+        return self.engine.copies.has_deletions()
 
     @property
     def field_deadline_ms(self):

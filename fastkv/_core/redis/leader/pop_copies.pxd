@@ -27,6 +27,7 @@ cdef class PopCopies:
 
     cdef list deleted               # (internal key, revision) of the deletions whose copies are still to be dropped
     cdef HistoryPosition position   # up to which the history has been searched for deletions
+    cdef uint64_t range_count       # likewise for the table's deleted ranges
 
     # The group to which requests add their copies.
     cdef bytes group_key            # None if there is none
@@ -42,6 +43,8 @@ cdef class PopCopies:
 
     # Forget the index, because a term begins.
     cdef int reset(self) except -1
+    # Return whether `follow_deletions` has work after another API has deleted keys.
+    cdef bint has_deletions(self) except -1
     # Drop the copies from deleted keys. Call it before an entry's first request, and whenever `deleted` is not empty.
     cdef int follow_deletions(self) except -1
     # Prepare for a request with the body of a RECORD_TICKET. Raises Abort if that is refused.

@@ -44,6 +44,7 @@ from fastkv._core.redis.helpers.reply_strings cimport count_strings, read_string
 from fastkv._core.redis.requests cimport TICKETS_PER_GROUP
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing, skip
 from fastkv._core.redis.workspace cimport OTHER_ENTRIES, Value, Workspace
+from fastkv._core.state.changes.deleted_ranges cimport DeletedRanges
 from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.changes.history_records cimport next_record, notification_of
 from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
@@ -168,6 +169,7 @@ cdef class PopCopies:
         finally:
             table.blocking = blocking
         self.position, self.slots, self.is_loaded = table.history.seek_after(oldest), table.slots, True
+        self.range_count = 0
 
     def find_applied(self):
         """Return the keys of the applied records that have copies. Any node can call this; it may read the disk."""
@@ -179,6 +181,11 @@ cdef class PopCopies:
         finally:
             table.blocking = blocking
 
+    cdef bint has_deletions(self) except -1:
+        if self.is_loaded:
+            search_ranges(self)
+        return len(self.deleted) > 0
+
     cdef int follow_deletions(self) except -1:
         if not self.is_loaded or self.slots is not self.workspace.table.slots:
             self.load()
@@ -186,6 +193,7 @@ cdef class PopCopies:
             self.position = self.workspace.table.history.end()
         else:
             search_history(self)
+        search_ranges(self)
         while self.deleted:
             key, revision = self.deleted[len(self.deleted) - 1]
             drop_copies_from(self, key, revision)
@@ -449,6 +457,18 @@ cdef int search_history(PopCopies self) except -1:
         if event.cause == Cause.EXPIRED or notification_of(&event)[0] in (0, <int>EVENT_EVICTED):
             if (key := key_bytes(Key(event.key, event.key_len))) in self.by_key:
                 self.deleted.append((key, event.revision))
+    return 0
+
+
+cdef int search_ranges(PopCopies self) except -1:
+    """Find the keys with copies that pops had emptied when another API deleted them."""
+    cdef DeletedRanges ranges = self.workspace.table.deleted_ranges
+    if self.by_key and self.range_count != ranges.count:
+        for start, end, revision in ranges.since(self.range_count):
+            for key in (start,) if end == start + b"\0" else self.by_key:
+                if start <= key < end and key in self.by_key:
+                    self.deleted.append((key, revision))
+    self.range_count = ranges.count
     return 0
 
 

@@ -5,6 +5,7 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.leader.pop_copies import CANCEL, RECOVER, RELEASE, RETURN, TICKET_SET
+from fastkv.wire.requests import Delete, Increment, Txn, complete, encode_txn
 from tests.core.redis.local import LaggingEngine, LocalEngine, single_entry, words
 
 NODE, OTHER = 7, 8
@@ -185,16 +186,45 @@ def test_a_deletion_affects_only_the_earlier_pops_of_its_entry(engine):
     assert elements(engine) == [b"new"]
 
 
+def apply_native(engine: LocalEngine, kind: Kind, key: bytes, value: bytes = b"", **options) -> None:
+    engine.apply(single_entry(kind, encode_command(kind, key, value, **options)))
+
+
+def steps(*then) -> bytes:
+    return complete(encode_txn(Txn(then=then)))
+
+
 @pytest.mark.parametrize("is_new_leader", [False, True])
-def test_a_list_that_another_api_has_deleted_does_not_come_back(engine, is_new_leader):
-    engine("LPOP q", **ticket(1))
-    engine.apply(single_entry(Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, b"q")))
+@pytest.mark.parametrize("pop", ["LPOP q", "LPOP q 3"])
+@pytest.mark.parametrize(
+    "deletion",
+    [
+        (Kind.ENTRY_DELETE, b"q"),
+        (Kind.ENTRY_DELETE_RANGE, b"p", b"r"),
+        (Kind.ENTRY_DELETE_RANGE, b"\0", b""),
+        (Kind.ENTRY_TXN, b"", steps(Delete(b"q"))),
+    ],
+)
+def test_a_list_that_another_api_has_deleted_does_not_come_back(engine, deletion, pop, is_new_leader):
+    engine(pop, **ticket(1))
+    apply_native(engine, *deletion)
     leader = next_leader(engine) if is_new_leader else engine
     leader("RPUSH q new")
     leader("LPOP q", **ticket(2))
     leader = next_leader(leader)
     settle(leader, RECOVER)
     assert elements(leader) == [b"new"]
+
+
+def test_an_emptied_list_comes_back_unless_another_api_has_deleted_it_after_the_pop(engine):
+    apply_native(engine, Kind.ENTRY_DELETE, b"new")
+    engine.submit([words(["RPUSH new a"])])
+    engine("LPOP new", **ticket(1))
+    apply_native(engine, Kind.ENTRY_DELETE, b"new", db=1)
+    apply_native(engine, Kind.ENTRY_DELETE, b"new", compare=1)
+    apply_native(engine, Kind.ENTRY_DELETE_RANGE, b"a", b"new")
+    apply_native(engine, Kind.ENTRY_TXN, b"", steps(Delete(b"new"), Increment(b"q", 1)))      # fails
+    assert settle(next_leader(engine), RECOVER) == 1
 
 
 @pytest.mark.parametrize("pop", ["LPOP q", "SPOP s", "ZPOPMIN z"])
