@@ -5,7 +5,8 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from tests.shards.operator.checks import SETTLED, Checks, Fault
+from tests.shards.operator.checks import SETTLED, Checks
+from tests.shards.operator.faults import Fault
 from tests.shards.operator.machines import DEPLOY, Machines, Result, config_of
 from tests.shards.operator.model import KEYS, Account, Backup, Model
 from tests.shards.operator.plan import Mistake, Plan
@@ -33,8 +34,10 @@ class Operator:
         self._numbers = count(1)
         self._last_status: list[str] = []
         self._waiting_commands = {"restore", "run", "finish", "cancel"}
+        self._confirmed_commands: set[str] = set()
         if "--wait" in machines.run(("shard", "init", "--help")).stdout:        # not in release 0.5
             self._waiting_commands.add("init")
+            self._confirmed_commands |= {"begin", "run"}
 
     def errs(self, mistake: Mistake) -> bool:
         return mistake in self.plan.mistakes and self.random.random() < self.plan.rate
@@ -64,6 +67,7 @@ class Operator:
         if words[0] == "shard":
             words += ("--timeout", str(limit_s))
             words += ("--wait", str(limit_s)) if self._waiting_commands & set(words[1:3]) else ()
+            words += ("--yes",) if self._confirmed_commands & set(words[2:3]) else ()
         if words[:2] != ("snapshot", "save"):
             words += ("--json",)
         result = self.machines.run(words, kill_at=kill_at)

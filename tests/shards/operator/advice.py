@@ -13,7 +13,7 @@ from functools import partial
 from itertools import count, pairwise
 
 from tests.shards.operator.actions import BRIEF_S, Operator, Row, texts_of
-from tests.shards.operator.checks import Fault
+from tests.shards.operator.faults import Fault
 from tests.shards.operator.machines import Result
 from tests.shards.operator.model import KEYS
 
@@ -21,6 +21,16 @@ MIN_ROUNDS = 12
 """Advice can offer several ways, of which some are closed."""
 
 Step = Callable[[], object]
+
+
+def ways_in(text: str) -> list[str]:
+    """Split a piece of advice into its alternatives."""
+    return re.split(r"\b(?:Forward:|Back:|To serve them,)", text)
+
+
+def commands_in(text: str) -> list[list[str]]:
+    """Return the arguments of each command in backticks."""
+    return [shlex.split(command) for command in re.findall(r"`fastkv ([^`]+)`", text)]
 
 
 def follow_advice(operator: Operator) -> None:
@@ -64,7 +74,7 @@ class Follower:
         ways = {}
         for row in self._rows:
             for text in texts_of(row):
-                for way in re.split(r"\b(?:Forward:|Back:|To serve them,)", text):
+                for way in ways_in(text):
                     if steps := [*self._manual_steps(row, way), *self._commands(row, way)]:
                         ways[f"{row['name']}: {way}"] = steps
         if not self._operator.running_shards:       # no shard is left to give advice
@@ -86,8 +96,7 @@ class Follower:
     def _commands(self, row: Row, way: str) -> Iterator[Step]:
         if row["name"] not in self._model.lost:
             way = way.partition("or restore it")[0]
-        for command in re.findall(r"`fastkv ([^`]+)`", way):
-            words = shlex.split(command)
+        for words in commands_in(way):
             if words[:2] == ["shard", "init"] or words[:2] == ["shard", "split"]:
                 may_force = "--force" in way and self._has_lost_standby()
                 yield partial(self._run, words + ["--force"] * may_force, row)

@@ -1,16 +1,15 @@
 """The rules that hold after every command, whatever the operator did wrong. None predicts whether a command fails."""
 
 import re
-import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from enum import Enum
 from functools import partial
 from itertools import count
 from typing import Any
 
 from tests.framework.clients import ANONYMOUS, Login
 from tests.framework.cluster import Node, eventually
+from tests.shards.operator.faults import Checker, Fault
 from tests.shards.operator.machines import Machines, Result
 from tests.shards.operator.model import KEYS, SLOTS, Account, Model, keys_in, slots_in
 from tests.shards.operator.probes import NoAnswerError, Probe, probing
@@ -19,47 +18,12 @@ SETTLED = ("serving", "sweeping")
 """The states of a shard without an open split."""
 
 
-class Fault(Enum):
-    FALSE_REPORT = "a command exited with 0, but what it printed is not true"
-    PARTIAL_BACKUP = "a backup has only one shard, and the command did not say so"
-    LATE_REVOCATION = "a change of users exited with 0 before it reached all shards"
-    NO_REVOCATION = "a change of users did not reach the running shards, or did not name the others"
-    TRACEBACK = "a command crashed"
-    UNEXPLAINED = "`shard status` does not explain the state"
-    STUCK = "the advice of `shard status` does not lead to healthy shards"
-    DISCONNECTED = "the shards do not reach each other"
-    LOST_WRITE = "an acknowledged write is lost"
-    TWO_OWNERS = "a slot has two owners"
-    WRONG_USERS = "a removed user can log in, or a new one cannot"
-    ANONYMOUS_READ = "a shard serves clients without credentials"
-
-
-class ViolationError(AssertionError):
-    def __init__(self, fault: Fault, detail: str) -> None:
-        super().__init__(f"{fault.value}: {detail}")
-        self.fault = fault
-
-
-class Checks:
-    """Raises ViolationError, except for the `tolerated` faults, which would hide others in an earlier release."""
-
+class Checks(Checker):
     def __init__(self, machines: Machines, model: Model, tolerated: Collection[Fault], patience_s: float) -> None:
+        super().__init__(tolerated, patience_s)
         self._machines = machines
         self._model = model
-        self._tolerated = tolerated
         self._numbers = count()
-        self.patience_s = patience_s
-
-    def require(self, condition: object, fault: Fault, detail: str) -> None:
-        if not condition and fault not in self._tolerated:
-            raise ViolationError(fault, detail)
-
-    def require_eventually(self, find_problem: Callable[[], str], fault: Fault) -> None:
-        deadline = time.monotonic() + self.patience_s
-        while problem := find_problem():
-            if time.monotonic() > deadline:
-                raise ViolationError(fault, problem)
-            time.sleep(0.1)
 
     def _nodes(self) -> Iterator[tuple[str, Node]]:
         for name, cluster in self._machines.clusters.items():

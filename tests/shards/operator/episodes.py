@@ -17,7 +17,8 @@ from tests.framework.cluster import eventually
 from tests.shards.http_clients import REDIRECT
 from tests.shards.operator.actions import BRIEF_S, Operator
 from tests.shards.operator.advice import follow_advice, initialize
-from tests.shards.operator.checks import Checks, Fault
+from tests.shards.operator.checks import Checks
+from tests.shards.operator.faults import Fault
 from tests.shards.operator.machines import SHARDS_USER, Machines, config_of
 from tests.shards.operator.model import SLOTS_PER_KEY, Backup, Model, slot_of
 from tests.shards.operator.plan import Mistake, Plan
@@ -32,18 +33,14 @@ def run_plan(
     patience_s: float = PATIENCE_S,
 ) -> None:  # fmt: skip
     """Run a plan with the product in the directory `code`. An exception gets a note with the commands so far."""
-    with Machines(directory, code, plan.nodes, postgres) as machines:
+    with Machines(directory, code, plan.nodes, postgres) as machines, machines.explaining(plan):
         model = Model()
         operator = Operator(plan, machines, model, Checks(machines, model, tolerated, patience_s))
-        try:
-            for number, name in enumerate(("create", *plan.episodes)):
-                machines.note(f"## {name}")
-                operator.random = Random(f"{plan.seed}/{number}")       # timing in one episode does not change the next
-                EPISODES[name](operator)
-                follow_advice(operator)
-        except BaseException as error:
-            error.add_note("\n".join([f"seed {plan.seed}: {plan}", f"files: {directory}", *machines.journal]))
-            raise
+        for number, name in enumerate(("create", *plan.episodes)):
+            machines.note(f"## {name}")
+            operator.random = Random(f"{plan.seed}/{number}")       # timing in one episode does not change the next
+            EPISODES[name](operator)
+            follow_advice(operator)
 
 
 # -- mistakes that several tasks share ---------------------------------------------------------------------------------

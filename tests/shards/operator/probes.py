@@ -8,7 +8,7 @@ from http.client import HTTPConnection, HTTPSConnection
 from typing import Any
 
 from fastkv.chaos.local.node import NO_RESPONSE
-from tests.framework.clients import ADMIN, TIMEOUT_S, Login
+from tests.framework.clients import TIMEOUT_S, Login
 from tests.framework.cluster import Node
 from tests.shards.http_clients import REDIRECT
 from tests.shards.operator.model import KEYS
@@ -22,24 +22,25 @@ class NoAnswerError(Exception):
     """The node is down, or has no leader."""
 
 
-class Probe:
+class Connection:
     """One connection, because a node verifies the password once for each. The methods raise NoAnswerError."""
 
-    def __init__(self, name: str, node: Node) -> None:
+    def __init__(self, name: str, node: Node, timeout_s: float = TIMEOUT_S) -> None:
         self._name = name
         self._node = node
+        self._timeout_s = timeout_s
         self._connection = self._connect()
 
     def _connect(self) -> HTTPConnection:
         connect = partial(HTTPSConnection, context=self._node.tls) if self._node.tls else HTTPConnection
-        return connect(self._node.host, self._node.http_port, timeout=TIMEOUT_S)
+        return connect(self._node.host, self._node.http_port, timeout=self._timeout_s)
 
     def close(self) -> None:
         self._connection.close()
 
     def _request(self, method: str, path: str, body: str | None = None) -> tuple[int, Any]:
         try:
-            self._connection.request(method, path, body, ADMIN.headers | REDIRECT)
+            self._connection.request(method, path, body, self._node.headers | REDIRECT)
             response = self._connection.getresponse()
             return response.status, json.loads(response.read())
         except NO_RESPONSE as error:
@@ -50,6 +51,24 @@ class Probe:
         if status != 200:
             raise NoAnswerError(f"{self._name}: {body}")
         return body
+
+    def admits(self, login: Login, key: str) -> bool:
+        """Return whether these credentials can read a key that the node serves."""
+        if login.name and login.name not in self._report("/cluster/access")["users"]:
+            return False        # a failed login would cost a quarter of a second
+        with closing(self._connect()) as connection:
+            try:
+                connection.request("GET", f"/kv/{key}", headers=login.headers | REDIRECT)
+                status = connection.getresponse().status
+            except NO_RESPONSE as error:
+                raise NoAnswerError(f"{self._name}: {error!r}") from None
+        if status not in (200, 404, 401, 403):
+            raise NoAnswerError(f"{self._name}: status {status}")
+        return status in (200, 404)
+
+
+class Probe(Connection):
+    """Reads and writes the keys of the model of shards."""
 
     def states(self) -> dict[str, str]:
         """Return the state of each shard, as far as the node knows."""
@@ -80,20 +99,6 @@ class Probe:
         if status >= 300 and body["code"] not in NOT_THE_OWNER:
             raise NoAnswerError(f"{self._name}: {body}")
         return status < 300
-
-    def admits(self, login: Login, key: str) -> bool:
-        """Return whether these credentials can read a key that the node serves."""
-        if login.name and login.name not in self._report("/cluster/access")["users"]:
-            return False        # a failed login would cost a quarter of a second
-        with closing(self._connect()) as connection:
-            try:
-                connection.request("GET", f"/kv/{key}", headers=login.headers | REDIRECT)
-                status = connection.getresponse().status
-            except NO_RESPONSE as error:
-                raise NoAnswerError(f"{self._name}: {error!r}") from None
-        if status not in (200, 404, 401, 403):
-            raise NoAnswerError(f"{self._name}: status {status}")
-        return status in (200, 404)
 
 
 @contextmanager

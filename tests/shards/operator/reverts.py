@@ -1,58 +1,15 @@
 """The product with one fix reverted, and a plan that must notice. Release 0.5.0 had all these faults."""
 
-import os
-import shutil
-from pathlib import Path
-from typing import NamedTuple
-
-import fastkv
-from tests.shards.operator.checks import Fault
+from tests.shards.operator.edits import Edit, Revert, never, skip
+from tests.shards.operator.faults import Fault
 from tests.shards.operator.plan import Mistake, Plan
 
-PACKAGE = Path(fastkv.__file__).parent
-
-
-class Edit(NamedTuple):
-    """Replaces each occurrence of a text in a module that mypyc does not compile."""
-
-    file: str
-    old: str
-    new: str
-
-
-class Revert(NamedTuple):
-    edits: tuple[Edit, ...]
-    plan: Plan
-    faults: tuple[Fault, ...]
-    """The run must end with one of these."""
-
-    def apply(self, directory: Path) -> Path:
-        """Create a copy of the package with the edits in a new directory, and return that directory."""
-        copy = directory / "fastkv"
-        shutil.copytree(PACKAGE, copy, copy_function=os.symlink, ignore=shutil.ignore_patterns("*.c", "__pycache__"))
-        (directory / "setup.py").touch()        # in a checkout, outdated compiled modules are not used
-        for file, old, new in self.edits:
-            source = (copy / file).read_text()
-            assert old in source, f"{file} no longer contains {old!r}"
-            (copy / file).unlink()
-            (copy / file).write_text(source.replace(old, new))
-        return directory
-
-
-def _skip(file: str, statement: str) -> Edit:
-    return Edit(file, statement, "pass")
-
-
-def _never(file: str, condition: str) -> Edit:
-    return Edit(file, f"if {condition}:", "if False:")
-
-
 ANY_BACKUP = Edit("cli/shard/deploy.py", "!= identity:", "!= identity and False:")
-NO_LOGIN_CHECK = _never("cli/shard/checks.py", "report.login_problem")
-NO_CONFIRMATION = _skip("cli/shard/init.py", "await until_done(partial(_confirm, clusters, shards), wait_s, report)")
+NO_LOGIN_CHECK = never("cli/shard/checks.py", "report.login_problem")
+NO_CONFIRMATION = skip("cli/shard/init.py", "await until_done(partial(_confirm, clusters, shards), wait_s, report)")
 NO_USERS_AT_INIT = Edit("service/shards/changes.py", "await self._users.adopt(", "dict(record=")
 NO_NOTE_ON_THE_SHARD = Edit("cli/shard_choice.py", "_announce(choice)", "pass")
-NO_STANDBY_CHECK = _skip("cli/shard/split.py", "await self._check_nodes(found)")
+NO_STANDBY_CHECK = skip("cli/shard/split.py", "await self._check_nodes(found)")
 ONLY_THE_FIRST_CHANGES_USERS = Edit("service/shards/service.py", "self._node.guard.auth_required or is_", "is_")
 THE_FIRST_WINS = Edit(
     "service/shards/users.py",
@@ -72,7 +29,7 @@ REVERTS = {
         (Fault.FALSE_REPORT,),
     ),
     "finish-with-the-source": Revert(
-        (_skip("cli/shard/split.py", "await self._require_finished_split(found, record)"),),
+        (skip("cli/shard/split.py", "await self._require_finished_split(found, record)"),),
         Plan(episodes=("split",), mistakes=(Mistake.SOURCE_ADDRESS,), shards=1),
         (Fault.FALSE_REPORT,),
     ),
@@ -87,7 +44,7 @@ REVERTS = {
         (Fault.ANONYMOUS_READ,),
     ),
     "init-without-auth": Revert(
-        (_never("cli/shard/checks.py", "name in MUST_BE_EQUAL"),),
+        (never("cli/shard/checks.py", "name in MUST_BE_EQUAL"),),
         Plan(mistakes=(Mistake.NO_AUTH,)),
         (Fault.ANONYMOUS_READ,),
     ),
@@ -97,7 +54,7 @@ REVERTS = {
         (Fault.DISCONNECTED, Fault.STUCK),
     ),
     "init-without-a-newer-shard": Revert(
-        (_skip("cli/shard/init.py", "await _require_gone(clusters, displaced, found)"),),
+        (skip("cli/shard/init.py", "await _require_gone(clusters, displaced, found)"),),
         Plan(episodes=("replace_shard",), mistakes=(Mistake.STALE_BACKUP, Mistake.OMITTED_SHARD), victim=0),
         (Fault.TWO_OWNERS, Fault.LOST_WRITE),
     ),
@@ -117,12 +74,12 @@ REVERTS = {
         (Fault.NO_REVOCATION,),
     ),
     "revocation-hides-an-unreached-shard": Revert(
-        (_never("cli/auth.py", 'unreached := response.get("unreached")'),),
+        (never("cli/auth.py", 'unreached := response.get("unreached")'),),
         Plan(episodes=("outage",), victim=1),
         (Fault.LATE_REVOCATION,),
     ),
     "snapshot-of-one-shard": Revert(
-        (_never("cli/snapshot.py", 'saved.get("partial")'), NO_NOTE_ON_THE_SHARD),
+        (never("cli/snapshot.py", 'saved.get("partial")'), NO_NOTE_ON_THE_SHARD),
         Plan(episodes=("replace_shard",)),
         (Fault.PARTIAL_BACKUP,),
     ),

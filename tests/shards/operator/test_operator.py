@@ -5,10 +5,11 @@ import os
 import pytest
 
 from tests.fixtures import checkouts
-from tests.shards.operator.checks import Fault, ViolationError
+from tests.shards.operator.edits import PACKAGE
 from tests.shards.operator.episodes import run_plan
+from tests.shards.operator.faults import Fault, ViolationError
 from tests.shards.operator.plan import Mistake, Plan, draw
-from tests.shards.operator.reverts import PACKAGE, REVERTS
+from tests.shards.operator.reverts import REVERTS
 
 SEEDS = [int(seed) for seed in os.environ.get("OPERATOR_SEEDS", "1,2,3,4,5,6,9,19").split(",")]
 FREQUENT_IN_0_5_0 = {Fault.PARTIAL_BACKUP, Fault.LATE_REVOCATION}
