@@ -9,6 +9,7 @@ time_lag        how far the cluster's time lags the wall clock, if that is signi
 shard_trial.json  the requests that a first split would break: see `server.trial_recorder`
 rejoin          a marker: the next start empties the directory; see `offline.rejoin`
 secured         a marker: the node has run with `auth.enabled`; see `server.secured_data`
+certified       a marker: likewise, with `tls.verify_clients`
 wal/            the write-ahead log
 store/          the state machine's store
 history/        past changes, if they are kept on disk
@@ -39,6 +40,7 @@ from fastkv.storage.lmdb.prepare import check_lmdb_version
 
 HISTORY_NAME = "history"
 LOCK_NAME = "LOCK"
+CERTIFIED_FILE = "certified"
 REJOIN_FILE = "rejoin"
 SECURED_FILE = "secured"
 LAST_CORRUPTION_FILE = "last_corruption"

@@ -60,6 +60,20 @@ def test_a_killed_node_requires_authentication_from_its_first_request(tmp_path, 
         eventually(lambda: anonymous_status(node) == 200, what="an anonymous read")
 
 
+def test_data_that_required_client_certificates_is_not_served_anonymously(tmp_path):
+    settings = {"tls": {"verify_clients": True}}
+    with running_secure_cluster(tmp_path, 1, auth=False, in_process=True, settings=settings) as (node,):
+        node.put("k", "private")
+        node.kill()
+        omit(node, "tls")
+        node.tls = None
+        with pytest.raises(ConfigError, match=r"only clients with a certificate.*auth\.enabled: false"):
+            node.start()
+        node.config.write_text(node.config.read_text() + "auth: {enabled: false}\n")
+        node.start()
+        wait_for_key(node)
+
+
 def test_a_backup_requires_authentication_and_tls_for_several_nodes(tmp_path):
     with running_secure_cluster(tmp_path, 1, tls=False, in_process=True) as (node,):
         node.put("k", "private")
