@@ -401,6 +401,17 @@ groups:
             What to do: run fastkv site rejoin, which saves them first.
           runbook: "docs/failures.md#fastkvsitesuperseded"
 
+      - alert: FastkvTwoClusters
+        expr: fastkv_other_cluster_nodes > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has met another cluster with the same name"
+          description: >-
+            Clients may have written to both.
+            What to do: run fastkv inspect status, and save the other cluster's data as its log describes.
+          runbook: "docs/failures.md#fastkvtwoclusters"
+
       - alert: FastkvShardUnreachable
         expr: fastkv_shards_unreachable > 0
         for: 1m

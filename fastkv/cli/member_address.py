@@ -44,8 +44,9 @@ def _describe_mismatch(cluster: Identity, node_id: str, site: str, found: Identi
     is_ahead = node_id not in cluster.members and found.commit_index > cluster.commit_index     # as after a restore
     if is_ahead or (found.commit_index and not cluster.knows(found)):
         return (
-            f"{node_id} at {found.address} has the data of a separate cluster with the same name: "
-            "start it with --join and an empty data directory"
+            f"{node_id} at {found.address} has the data of a separate cluster with the same name. To keep its "
+            f"keys, run `fastkv export '' {node_id}.rdb --endpoints {found.address}`. Then stop it, move its data "
+            "directory away, and start it with --join"
         )
     return ""
 

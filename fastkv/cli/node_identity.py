@@ -50,8 +50,12 @@ class Identity(NamedTuple):
     def knows(self, other: Identity) -> bool:
         """Return whether a node belongs to this node's cluster, or to one of its shards.
 
-        Unrelated clusters often have the same name and the same node IDs, so they must also share a member's address.
+        Unrelated clusters often have the same name and the same node IDs. So their identities must be equal, or without
+        those, they must share a member's address.
         """
+        foundings = self.status.get("founding"), other.status.get("founding")
+        if self.cluster == other.cluster and all(foundings):
+            return foundings[0] == foundings[1]
         clusters = {shard.name: shard.addresses for shard in map(Shard.from_json, self.status.get("shards", ()))}
         clusters[self.cluster] = list(self.members.values())
         if other.cluster not in clusters:

@@ -118,6 +118,8 @@ class Capabilities:
         # Version 12
         self.explicit_access: Final = version >= 12
         """The users' document records that authentication was on, and that its roles list all their channels."""
+        self.foundings: Final = version >= 12
+        """The membership has the cluster's identity."""
         self.revision_clock: Final = version >= 12
         """The first membership of a restored cluster can skip revisions."""
 

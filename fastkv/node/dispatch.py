@@ -19,7 +19,9 @@ def handle_frame(
 
     `is_alone` means that nothing else has arrived with it on its connection.
     """
-    ignored = node.parts.members.wrong_disk_ids
+    ignored, foreign = node.parts.members.wrong_disk_ids, node.parts.members.foreign_ids
+    if len(foreign) > 0 and node_id in foreign:
+        raise ValueError("it belongs to another cluster with the same name")
     if len(ignored) > 0 and node_id in ignored:
         return
     node.parts.host.count_ticks()

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from fastkv.node.components import Components
 from fastkv.node.interfaces import Addresses
+from fastkv.wire.introduction import Introduction
 
 
 class Peers:
@@ -75,6 +76,14 @@ class Peers:
     def removed_disks(self) -> tuple[int, ...]:
         """Return the disk IDs of permanently removed nodes, whose links must be closed."""
         return self._parts.members.removed_disks
+
+    def introduce(self, node_id: str) -> Introduction:
+        """Describe this node's log for the HELLO to a peer."""
+        return self._parts.members.foundings.introduce(node_id)
+
+    def meet(self, node_id: str, disk: int, address: str, introduction: Introduction | None) -> tuple[int, str]:
+        """Decide whether a peer is of this cluster. Call it before `handle_hello`, which returns the same."""
+        return self._parts.members.meet(node_id, disk, address, introduction)
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""

@@ -126,6 +126,8 @@ class NodeStatus:
     """Why peers reject this node's connections, while it has no leader."""
     identity_warnings: tuple[str, ...]
     """Advice about each member whose ID another node may be using."""
+    other_clusters: Sequence[str] = ()
+    """Advice about each node of another cluster with this name that this node has met recently."""
     fetch_problem: str
     """The last error of the snapshot fetch in progress."""
     snapshot_attempts: int = 0
@@ -232,7 +234,8 @@ def build_status(parts: Components) -> NodeStatus:
         snapshot_bytes_received=fetch.received_bytes,
         fetch_progress={"bytes": here, "total_bytes": total} if fetch.active else None,
         alarm=parts.hash_checker.alarm,
-        refusal="" if raft.leader else parts.members.refusal,
+        refusal="" if raft.leader else parts.members.refusal or parts.members.foundings.bootstrap_problem,
+        other_clusters=parts.members.foundings.encounters,
         identity_warnings=tuple(parts.members.identity_warnings),
         fetch_problem=fetch.problem if fetch.active else "",
         snapshot_attempts=fetch.attempts.count,

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from fastkv.model.founding import Founding
 from fastkv.model.sites import DEFAULT_SITE, MAX_SITES, Promotion
 
 MAX_REMOVED_DISKS = 64
@@ -70,6 +71,8 @@ class Membership:
     """The part of the revision that restores have taken from the time. Applying a higher one skips the difference."""
     awaits_revision_clock: bool = False
     """Whether this comes from a restore, and the first leader must advance `revision_clock`."""
+    founding: Founding | None = None
+    """The cluster's identity. Raft only replicates it."""
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Membership:
@@ -177,6 +180,8 @@ class Membership:
             document["revision_clock"] = self.revision_clock
         if self.awaits_revision_clock:
             document["awaits_revision_clock"] = True
+        if self.founding is not None:
+            document["founding"] = self.founding
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
 
     @classmethod
@@ -204,6 +209,7 @@ class Membership:
                 decode_promotions(fields.get("promotions", ())),
                 int(fields.get("revision_clock", 0)),
                 bool(fields.get("awaits_revision_clock")),
+                founding=_decode_founding(*fields["founding"]) if "founding" in fields else None,
             )
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"invalid membership: {error!r}") from error
@@ -248,9 +254,14 @@ class Membership:
         removed = list(removed)
         ids = {member.node_id for member in removed}
         disks = (*self.removed, *(member.disk for member in removed if member.disk))
-        return replace(
-            self, members=tuple(m for m in self.members if m.node_id not in ids), removed=disks[-MAX_REMOVED_DISKS:]
-        )
+        members, founding = tuple(m for m in self.members if m.node_id not in ids), self.founding
+        if founding is not None:
+            founding = founding._replace(absent=tuple(each for each in founding.absent if each not in ids))
+        return replace(self, members=members, removed=disks[-MAX_REMOVED_DISKS:], founding=founding)
+
+
+def _decode_founding(number: int, bootstrapped_ms: int, absent: Iterable[str]) -> Founding:
+    return Founding(int(number), int(bootstrapped_ms), tuple(map(str, absent)))
 
 
 def decode_promotions(items: Iterable[Any]) -> tuple[Promotion, ...]:
@@ -328,6 +339,13 @@ class RecordLimits:
 
 
 @dataclass(frozen=True, slots=True)
+class RecordFounding:
+    """Give an identity to a cluster that was bootstrapped without one."""
+
+    founding: Founding
+
+
+@dataclass(frozen=True, slots=True)
 class SwitchSite:
     """Make the members of another site the voters, and the current voters learners."""
 
@@ -335,8 +353,9 @@ class SwitchSite:
 
 
 Change = (
-    AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion | RecordLimits | SwitchSite
-)
+    AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion | RecordLimits
+    | RecordFounding | SwitchSite
+)  # fmt: skip
 
 
 def plan(current: Membership, change: Change) -> Membership:
@@ -354,6 +373,8 @@ def plan(current: Membership, change: Change) -> Membership:
     if isinstance(change, RecordLimits):
         members = tuple(replace(each, limits=change.higher.get(each.node_id, ())) for each in current.members)
         return replace(current, members=members, limits=change.limits)
+    if isinstance(change, RecordFounding):
+        return replace(current, founding=current.founding or change.founding)
     member = current.get(change.node_id)
     if member is None:
         raise ChangeRefused(f"member {change.node_id!r} not found")

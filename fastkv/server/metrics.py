@@ -209,6 +209,8 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
     yield _counter("snapshot_sent_bytes", "Bytes of snapshots sent to other nodes.", node.snapshot_bytes_sent)
     yield _counter("snapshot_received_bytes", "Bytes of snapshots received.", node.snapshot_bytes_received)
     yield _gauge("state_alarm", "1 while this node's state has diverged or is corrupt.", bool(node.alarm))
+    text = "Nodes of another cluster with this name that this node has met in the last ten minutes."
+    yield _gauge("other_cluster_nodes", text, len(node.other_clusters))
     yield _counter("log_lines_lost", "Log lines dropped because the reader was too slow.", stats.log_lines_lost)
     yield _counter("redis_pops_returned", "Popped list elements that were returned to their list.", stats.pops_returned)
     expires_at = stats.certificate_expires_at

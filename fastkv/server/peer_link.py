@@ -41,6 +41,7 @@ from fastkv.service.peer_requests import LinkState
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Distribution
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
+from fastkv.wire.introduction import Introduction
 
 log = logging.getLogger(__name__)
 
@@ -304,6 +305,7 @@ class PeerLinks:
         disk: int,
         address: str,
         restored: str = "",
+        introduce: Callable[[str], Introduction | None] = lambda peer: None,
         protocol_version: int,
         output_limit_bytes: int,
         on_linked: Callable[[str, int], bool],
@@ -317,10 +319,11 @@ class PeerLinks:
     ) -> None:
         self._newest = protocol_version
 
-        def hello(role: int, version: int) -> bytes:
+        def hello(role: int, version: int, peer: str = "") -> bytes:
             body = encode_hello_body(
-                role, node_id, cluster, disk=disk, address=address, restored=restored, version=version
-            )
+                role, node_id, cluster, disk=disk, address=address, restored=restored, version=version,
+                introduction=introduce(peer) if peer else None,
+            )  # fmt: skip
             return encode_frame(Opcode.HELLO, 0, 0, 0, body)
 
         self._hello = hello
@@ -531,7 +534,8 @@ class PeerLinks:
                     if text != last_logged and not peer.tls_problem:
                         last_logged = text
                         log.error("peer %s refused the connection: %s", name, text)
-                    self._on_refused(name, status, text)
+                    if status != Status.REMOVED or self._has_certificate(link, name):       # it stops this node
+                        self._on_refused(name, status, text)
                 self._on_lost(name)
             await self._pause(peer, backoff * (0.5 + self._jitter.random()))
             backoff = min(backoff * 2, MAX_BACKOFF_S)
@@ -569,9 +573,11 @@ class PeerLinks:
             log.info("link to %s up", name)
             return True
 
-        hello = self._hello(PEER_ROLE, peer.version or self._newest)
+        def create_link(address: str) -> PeerLink:
+            return PeerLink(self._hello(PEER_ROLE, peer.version or self._newest, name), partial(answered, address))
+
         try:
-            link = await self._dialer.connect(addresses, lambda address: PeerLink(hello, partial(answered, address)))
+            link = await self._dialer.connect(addresses, create_link)
         except OSError as error:
             log.debug("cannot reach %s at %s: %s", name, ", ".join(addresses) or "no address", error)
             self._set_tls_problem(name, peer, str(error) if isinstance(error, TlsError) else "")

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import uvloop
 
+from fastkv._core.codes import Status
 from fastkv._core.frontend.binary_connection import Role
 from fastkv._core.state.memory import arena
 from fastkv.api.binary.backup_sender import BackupServer
@@ -50,6 +51,7 @@ from fastkv.server.metrics import (
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.reclaimer import Reclaimer
+from fastkv.server.rejection import Rejection
 from fastkv.server.revoked_connections import RevokedConnections
 from fastkv.server.scheduler import Scheduler
 from fastkv.server.shard_forwarder import ShardForwarder
@@ -65,6 +67,7 @@ from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, R
 from fastkv.service.status_reports import ROLE_NAMES, StatusSources
 from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
+from fastkv.wire.introduction import SAME_NAME
 
 if TYPE_CHECKING:
     from fastkv.api.etcd.server import EtcdServer
@@ -123,6 +126,9 @@ async def _serve(config: NodeConfig) -> int:
     with DataDirectory.open(
         config.data_dir, cluster=config.cluster.name, node_id=config.node_id
     ) as directory:
+        rejection = Rejection(config, directory.disk)
+        if reason := rejection.read():
+            return rejection.explain(reason)
         rejoin.empty_if_marked(config, directory)
         try:
             runtime = Runtime(config, directory)
@@ -165,6 +171,7 @@ class Runtime:
         self._leadership: tuple[object, ...] = ()
         self._leader_changes = 0
         self._bootstrapping = False
+        self._rejection = Rejection(config, directory.disk)
         self._open(directory)
 
     # -- construction ------------------------------------------------------------------------------------------------
@@ -199,6 +206,7 @@ class Runtime:
             disk=directory.disk,
             address=str(config.cluster.nodes[config.node_id].raft),
             restored=directory.restored,
+            introduce=lambda peer: self.node.peers.introduce(peer),
             protocol_version=config.cluster.protocol_version,
             output_limit_bytes=config.limits.peer_frame_bytes,
             on_linked=self._on_linked,
@@ -408,10 +416,18 @@ class Runtime:
         self.binary.drop_removed()
 
     def _removed(self, text: str) -> None:
-        """Stop with exit status 0, because the cluster has removed this node."""
-        if not self.stopped.done():
-            log.warning("stopping: %s. To rejoin, empty %s and add the node again", text, self.config.data_dir)
-            self.stop()
+        """Stop for good, because the cluster has removed this node, or because its cluster is a second one."""
+        if self._rejection.is_stored:
+            return
+        if self.node.member(self.config.node_id) is not None:       # by its own log, it may have a majority
+            self.node.ingress.refuse_writes = self.node.ingress.refuse_reads = Status.SHUTTING_DOWN
+        try:
+            self._rejection.store(text)
+        except OSError as error:
+            self._abort(error)
+        if text.startswith(SAME_NAME):
+            self.binary.stop_members(text)
+        self.stop(self._rejection.explain(text))
 
     def _rejoin(self, directory: DataDirectory) -> None:
         """Restart with an empty data directory. Raises OSError if that cannot be recorded."""

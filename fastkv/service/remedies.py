@@ -10,6 +10,7 @@ class Remedy(StrEnum):
 
     STATE = "Keep a copy of the data directory. Find the diverged node with `fastkv inspect data`, and replace it."
     MEMBERSHIP = "Compare `fastkv member list` with the node's ID and data directory. If its disk was lost, replace it."
+    OTHER_CLUSTER = "Give all clients one of the clusters. Save the other's data before you empty any of its nodes."
     TLS = "Renew the certificate, or correct `tls.ca`. The node reloads both without a restart."
     PEER = "Stop no other node. Check that the peer runs, and that its address in `fastkv member list` is reachable."
     READINESS = "Stop no other node. Run `fastkv inspect status`, and check this node's network, disk and CPU."

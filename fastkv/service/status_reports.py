@@ -109,6 +109,7 @@ class StatusReports:
         return {
             **self.cluster_status(),
             "cluster": self._config.cluster.name,
+            "founding": self._founding(),
             "leader": {"id": leader, "address": address} if leader else None,
             "health": self.health(),
             "time_lag_ms": max(0, self._node.time.recorded_lag_ms - self._node.time.offset_ms),
@@ -116,6 +117,11 @@ class StatusReports:
             **({"shards": shards} if (shards := self._shards.summarize()) else {}),
             **self.describe_sites(),
         }
+
+    def _founding(self) -> str | None:
+        """Return the cluster's identity, or None until this node has committed one."""
+        own = self._node.peers.introduce("")
+        return f"{own.founding:016x}" if own.founding and own.is_established else None
 
     def describe_sites(self) -> dict[str, Any]:
         """Return the fields about sites; none if neither the cluster nor this node's configuration names one."""
@@ -156,6 +162,7 @@ class StatusReports:
         found = {
             Remedy.STATE: [node.alarm],
             Remedy.MEMBERSHIP: [node.refusal, *node.identity_warnings],
+            Remedy.OTHER_CLUSTER: list(node.other_clusters),
             Remedy.TLS: [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())],
             Remedy.PEER: [*self._unreachable_peers(node), *node.one_way_links.values()],
             Remedy.READINESS: [node.readiness.problem],

@@ -18,6 +18,7 @@ from fastkv.codec.record import decode_record as decode_record
 from fastkv.codec.record import encode_record as encode_record
 from fastkv.version import OLDEST_PROTOCOL_VERSION as OLDEST_PROTOCOL_VERSION
 from fastkv.version import PROTOCOL_VERSION as PROTOCOL_VERSION
+from fastkv.wire.introduction import INTRODUCTION_MIN_VERSION, Introduction
 
 MAGIC = b"fkv1"
 ANSWER_LIMIT_BYTES = 1 << 30
@@ -71,6 +72,7 @@ class Hello:
 
     The dialing side supports the versions from `oldest` to `version`. A node also sends the ID of its data directory
     (`disk`), its binary protocol `address` and, from version 2, the restore that created it (empty if none did).
+    From version 12, its first connection has an `introduction`.
     """
 
     version: int
@@ -82,6 +84,7 @@ class Hello:
     address: str = ""
     oldest: int = 1
     restored: str = ""
+    introduction: Introduction | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +185,7 @@ def encode_hello_body(
     disk: int = 0,
     address: str = "",
     restored: str = "",
+    introduction: Introduction | None = None,
     version: int = CLIENT_VERSION,
 ) -> bytes:
     """Encode a HELLO body for a sender that supports versions up to `version`.
@@ -194,6 +198,8 @@ def encode_hello_body(
         body += _DISK.pack(disk) + _string(address.encode())
         if version >= HELLO_RESTORED_MIN_VERSION:
             body += _string(restored.encode())
+        if version >= INTRODUCTION_MIN_VERSION:
+            body += _string(b"" if introduction is None else introduction.encode())
     return body
 
 
@@ -217,6 +223,8 @@ def decode_hello(body: bytes) -> Hello:
         hello = replace(hello, disk=reader.fields(_DISK)[0], address=reader.text())
         if version >= HELLO_RESTORED_MIN_VERSION:
             hello = replace(hello, restored=reader.text())
+        if version >= INTRODUCTION_MIN_VERSION and (introduction := reader.string()):
+            hello = replace(hello, introduction=Introduction.decode(introduction))
     if version <= PROTOCOL_VERSION:
         reader.finish()
     return hello

@@ -327,6 +327,13 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
         Quiet("4m", {on("fastkv_site_superseded", "n1"): "0 0 0 0 1 0"}),
     ],
+    "FastkvTwoClusters": [
+        Fires(
+            "4m", {on("fastkv_other_cluster_nodes", "n1"): "0 0 0 1+0x6"},
+            {HEAD: "n1 has met another cluster with the same name"},
+        ),
+        Quiet("4m", {on("fastkv_other_cluster_nodes", "n1"): "0+0x9"}),
+    ],
     "FastkvShardUnreachable": [
         Fires("4m", {on("fastkv_shards_unreachable", "n1"): "1+0x9"}, {HEAD: "n1 cannot reach another shard"}),
         Quiet("4m", {on("fastkv_shards_unreachable", "n1"): "0 0 0 0 1 0"}),

@@ -16,6 +16,8 @@ from fastkv._core.state.apply import SLICE_WORK
 from fastkv.kv.checkpointer import CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
+from fastkv.model.capabilities import capabilities_of
+from fastkv.model.founding import Founding
 from fastkv.node import Host, Node, NodeParameters
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.interfaces import Addresses, MemoryLagRecord
@@ -107,7 +109,8 @@ class Bench:
         members = Membership.of(Member(voter, disk=disk if version else 0) for disk, voter in enumerate(voters, 1))
         if version:
             limits = tuple(own_limits or RequestLimits()) if version >= LIMITS_MIN_VERSION else ()
-            members = replace(members, version=version, limits=limits)
+            founding = Founding(1) if capabilities_of(version).foundings else None
+            members = replace(members, version=version, limits=limits, founding=founding)
         self.store = MemoryStore(StoredState(meta=StoreMeta(membership=members.encode() if version else b"")))
         self.machine = StateMachine(
             self.store,

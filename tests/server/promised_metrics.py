@@ -83,6 +83,7 @@ PROMISED = {
     "snapshot_sent_bytes_total": "counter",
     "snapshot_received_bytes_total": "counter",
     "state_alarm": "gauge",
+    "other_cluster_nodes": "gauge",
     "store_scrubs_total": "counter",
     "store_last_corruption_timestamp_seconds": "gauge",
     "build_info": "gauge",

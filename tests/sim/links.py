@@ -97,7 +97,10 @@ class Links:
         listener, own = self._world.listener(address), self._process
         again_us = self._world.plan.election_us // 2
         if listener is not None and self._world.network.is_connected(own.node_id, node_id):
-            status, text = listener.node.peers.handle_hello(own.node_id, own.machine.disk_number, own.machine.address)
+            hello = own.node_id, own.machine.disk_number, own.machine.address
+            status, text = listener.node.peers.meet(*hello, own.node.peers.introduce(node_id))
+            if status == Status.OK:
+                status, text = listener.node.peers.handle_hello(*hello)
             if status == Status.OK:
                 self._up[node_id] = LinkEnd(listener, own.machine.disk_number)
                 if own.node.peers.linked(node_id, listener.machine.disk_number):

@@ -50,6 +50,7 @@ from fastkv.wire.client import (
     decode_log_request,
     encode_hello_reply,
 )
+from fastkv.wire.introduction import JUST_REMOVED
 
 log = logging.getLogger(__name__)
 
@@ -133,7 +134,12 @@ class BinaryServer:
         removed = self._node.peers.removed_disks()
         for connection, disk in list(self._disks.items()):
             if disk in removed:
-                text = f"{connection.peer_id} was removed from the cluster"
+                connection.close_with_error(Status.REMOVED, f"{connection.peer_id} {JUST_REMOVED}")
+
+    def stop_members(self, text: str) -> None:
+        """Tell the connected members that their cluster must stop for good. They may not reach the other cluster."""
+        for connection, disk in list(self._disks.items()):
+            if (member := self._node.member(connection.peer_id)) is not None and member.disk == disk:
                 connection.close_with_error(Status.REMOVED, text)
 
     def stop_accepting(self) -> None:
@@ -307,12 +313,18 @@ class BinaryServer:
             return ""
         return f"{hello.id} was restored from a backup, but this node was not restored and has other data: {remedy}"
 
-    def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
+    def _check_peer(self, hello: Hello) -> tuple[int, str]:
+        """Return whether a peer is of this cluster, and the member that it claims to be, as a status and a message."""
+        status, text = self._node.peers.meet(hello.id, hello.disk, hello.address, hello.introduction)
+        if status != Status.OK:
+            return status, text
         if mismatch := self._restore_mismatch(hello):
-            connection.close_with_error(Status.WRONG_CLUSTER, mismatch)
-            return
+            return Status.WRONG_CLUSTER, mismatch
+        return self._node.peers.handle_hello(hello.id, hello.disk, hello.address)
+
+    def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:
-            status, text = self._node.peers.handle_hello(hello.id, hello.disk, hello.address)
+            status, text = self._check_peer(hello)
             if status != Status.OK:
                 connection.close_with_error(status, text)
                 return

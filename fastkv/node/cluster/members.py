@@ -7,6 +7,7 @@ from fastkv._core.codes import Status
 from fastkv.config.settings import ClusterSettings
 from fastkv.model.capabilities import SITES_MIN_VERSION
 from fastkv.model.sites import DEFAULT_SITE
+from fastkv.node.cluster.foundings import Foundings
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.peer_identities import PeerIdentities
 from fastkv.node.cluster.versions import check_version_supported
@@ -14,6 +15,7 @@ from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
 from fastkv.raft.membership import plan
 from fastkv.storage.fsync import is_disk_full
+from fastkv.wire.introduction import JUST_REMOVED, SAME_NAME, Introduction
 from fastkv.wire.members import MemberInfo, Role
 
 
@@ -23,9 +25,9 @@ class Members:
     Two memberships matter. The latest in the log is in effect, and determines which nodes to connect to and accept. The
     committed one (`applied`) cannot be rolled back, and determines which nodes are permanently removed.
 
-    `on_members` receives the peers and their addresses. `on_removed` is called when this node is removed from the
-    cluster. `on_bootstrap_rejected` is called if the cluster rejects this node as an initial member, although its
-    configuration lists it as one.
+    `on_members` receives the peers and their addresses. `on_removed` is called when this node must stop for good,
+    because it was removed or its cluster is a second one. `on_bootstrap_rejected` is called if the cluster rejects this
+    node as an initial member, although its configuration lists it as one.
     """
 
     def __init__(
@@ -46,8 +48,10 @@ class Members:
         """Member IDs under which a different node may have connected. Its votes, acknowledgements and campaigns do not
         count. If it is the leader, this node still follows it, because better-informed members elected it.
         """
-        self.has_met_restored = False
-        """Whether a restored peer connected while this node was empty."""
+        self.foreign_ids: set[str] = set()
+        """Connected nodes that have turned out to be of another cluster. They must introduce themselves again."""
+        self.foundings = Foundings(parameters, raft, gossip, lambda: self.applied, on_removed)
+        self._was_empty = not raft.log.last_index
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
@@ -65,10 +69,21 @@ class Members:
     @property
     def removed_disks(self) -> tuple[int, ...]:
         """The disk IDs of the removed nodes whose links must be closed."""
-        leader = self._removed_leader
-        if leader is None:
-            return self.applied.removed
-        return tuple(disk for disk in self.applied.removed if disk != leader.disk)
+        leader_disk = 0 if self._removed_leader is None else self._removed_leader.disk
+        return tuple(disk for disk in self._effective.removed if disk != leader_disk)
+
+    @property
+    def _effective(self) -> Membership:
+        """The committed membership, without the removals that a promotion has overruled."""
+        overruled = self.foundings.overruled_removals
+        if not overruled:
+            return self.applied
+        return replace(self.applied, removed=tuple(disk for disk in self.applied.removed if disk not in overruled))
+
+    @property
+    def has_met_log(self) -> bool:
+        """See `Foundings.has_met_log`."""
+        return self.foundings.has_met_log
 
     @property
     def disks(self) -> dict[str, int]:
@@ -80,11 +95,17 @@ class Members:
         """Why a peer rejects this node's connections; empty if none does."""
         return next(iter(self._rejections.values()), "")
 
+    def meet(self, node_id: str, disk: int, address: str, introduction: Introduction | None) -> tuple[int, str]:
+        """Decide whether a peer is of this cluster, before `handle_hello`. See `Foundings.meet`."""
+        status, text = self.foundings.meet(node_id, disk, address, introduction)
+        self.foreign_ids = self.foundings.foreign_ids()
+        return status, text
+
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""
         known = self._identities.addresses.get(node_id)
         status, text = self._identities.hello(
-            node_id, disk, address, self._raft.membership, self.applied, confirmed=self._is_confirmed(node_id, disk)
+            node_id, disk, address, self._raft.membership, self._effective, confirmed=self._is_confirmed(node_id, disk)
         )
         was_suspect = node_id in self.wrong_disk_ids or node_id in self.unverified_ids
         if status == Status.OK and (known != address or was_suspect):
@@ -98,11 +119,14 @@ class Members:
         be mistaken, and this node may be a member whose vote is needed. A node from another cluster, or from another
         restore of this one, is not a peer.
         """
+        if text.startswith(SAME_NAME) and (status != Status.REMOVED or not self._raft.log.last_index):
+            self.foundings.report(node_id, text)
+            return
         membership, own_id = self._raft.membership, self._parameters.node_id
-        # A site that was cut off during a promotion has a membership of its own.
-        is_outvoted = membership.promotions and membership.votes(own_id) and membership.is_remote(own_id, node_id)
-        if status == Status.REMOVED and not is_outvoted:
-            self._on_removed(f"rejected by {node_id}: {text}")
+        if text.endswith(JUST_REMOVED) and membership.votes(own_id) and membership.is_remote(own_id, node_id):
+            return      # this site may have been promoted meanwhile, so the next HELLO decides
+        if status == Status.REMOVED:
+            self._on_removed(text if text.startswith(SAME_NAME) else f"rejected by {node_id}: {text}")
         lost = status in (Status.REMOVED, Status.WRONG_DISK)
         if lost or status in (Status.WRONG_ADDRESS, Status.WRONG_CLUSTER, Status.UNSUPPORTED_VERSION):
             self._rejections[node_id] = f"rejected by {node_id}: {text}"
@@ -121,8 +145,8 @@ class Members:
         if self._raft.log.last_index:
             member = self._raft.membership.get(node_id)
             return member is not None and member.disk == disk
-        self.has_met_restored = self._rejection_unsaved = True
-        self._raft.awaits_members = bool(self._raft.membership)
+        self.foundings.note_log()
+        self._rejection_unsaved = True
         self._save_bootstrap_rejected()
         return True
 
@@ -175,7 +199,16 @@ class Members:
         confirmed = {node_id for node_id in others if self._is_confirmed(node_id, self._identities.disk_of(node_id))}
         self.wrong_disk_ids = others - confirmed
         self.unverified_ids = self._identities.unverified_ids(self._raft.membership) | confirmed
+        self.foreign_ids = self.foundings.foreign_ids()
+        if self._was_empty and self._raft.log.last_index:
+            self._was_empty = False
+            self._drop_unproven_links()
         self._on_members(self.addresses)
+
+    def _drop_unproven_links(self) -> None:
+        """Close the links that another cluster may have accepted only because this node was empty."""
+        proven = self._identities.addresses.keys() - self.foreign_ids
+        self._on_members({node_id: found for node_id, found in self.addresses.items() if node_id in proven})
 
     @property
     def addresses(self) -> Addresses:
@@ -198,6 +231,7 @@ class Members:
         """Adopt a committed membership, which cannot be rolled back."""
         check_version_supported(membership, self._parameters.protocol_version, "the log")
         before, self.applied = self.applied, membership
+        self.foundings.overruled_removals.intersection_update(membership.removed)
         for member in before.members:
             if membership.get(member.node_id) is not None:
                 continue

@@ -9,7 +9,8 @@ An unreachable member may run any release, so the version is not raised while a 
 member that has never connected: like any node that joins later, it must support the cluster's version. The same
 holds for a learner in another site that has been silent for `REMOTE_PATIENCE_MS`.
 
-A new cluster agrees in the same way before its first election, and its first entry has the result (docs/adr/0056).
+A new cluster agrees in the same way before its first election, and its first entry has the result (docs/adr/0056)
+and the cluster's identity. An older cluster gets its identity once its version allows that.
 
 The limits on a request are agreed in the same way, as the lowest of the members' settings. They are lowered as soon as
 a member reports less. A member that is down counts with the limits that the membership records for it, so it does not
@@ -22,10 +23,12 @@ from typing import Protocol
 
 from fastkv.errors import NewerVersion
 from fastkv.model.capabilities import capabilities_of
+from fastkv.model.founding import Founding
 from fastkv.model.restored_revisions import read_revision_clock
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
+from fastkv.raft.membership import RecordFounding
 from fastkv.version import __version__
 
 REMOTE_PATIENCE_MS = 300_000
@@ -35,7 +38,9 @@ class KnownMembers(Protocol):
     """The part of `Members` that is needed here."""
 
     applied: Membership
-    has_met_restored: bool
+
+    @property
+    def has_met_log(self) -> bool: ...
 
     def with_disks(self, membership: Membership) -> Membership: ...
 
@@ -114,17 +119,26 @@ class VersionTracker:
         # Members that start together get time to connect. Requests that wait for a leader must not time out.
         waited = -1 if self._quorum_since is None else now - self._quorum_since
         awaits_others = len(reachable) < len(initial.members) and waited < self._parameters.leader_wait_ticks // 3
-        awaits_backup = self._members.has_met_restored and not raft.log.last_index
-        raft.awaits_members = awaits_others or awaits_backup
+        awaits_log = self._members.has_met_log and not raft.log.last_index
+        raft.awaits_members = awaits_others or awaits_log
         statuses = {peer: status for peer, status in self._gossip.last_statuses().items() if peer in raft.peers}
         version, limits = self._agree(statuses, missing={})
         clock = initial.revision_clock
         if initial.awaits_revision_clock and capabilities_of(version).revision_clock:
             clock = max(clock, read_revision_clock(self._wall_ms()))
+        first = self._members.with_disks(initial)
         raft.first_membership = replace(
-            self._members.with_disks(initial),
-            version=version, limits=limits, revision_clock=clock, awaits_revision_clock=False,
+            first, version=version, limits=limits, revision_clock=clock, awaits_revision_clock=False,
+            founding=self._create_founding(first) if capabilities_of(version).foundings else None,
         )  # fmt: skip
+
+    def _create_founding(self, membership: Membership) -> Founding:
+        """Return an identity. The disk ID makes it random, and the time keeps it so if a disk was cloned."""
+        now_ms = max(1, self._wall_ms())
+        number = (self._parameters.disk ^ now_ms) | 1
+        if self._raft.log.last_index:
+            return Founding(number)
+        return Founding(number, now_ms, tuple(member.node_id for member in membership.members if not member.disk))
 
     def propose_update(self, now: int) -> None:
         """Propose the version and the limits that suit all members, if this node leads. Called every few ticks."""
@@ -147,6 +161,8 @@ class VersionTracker:
         try:
             if version > current.version:
                 raft.change(RaiseVersion(version, limits))
+            elif current.founding is None and capabilities_of(current.version).foundings:
+                raft.change(RecordFounding(self._create_founding(current)))
             elif limits != current.limits or higher != recorded:
                 raft.change(RecordLimits(limits, higher))
         except ChangeRefused:
