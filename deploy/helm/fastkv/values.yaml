@@ -21,12 +21,14 @@ redisClusterHost: ""          # one host for all nodes in the cluster protocol i
 
 service:                      # leads to any ready node
   type: ClusterIP
+  externalTrafficPolicy: Local  # unless ClusterIP. It keeps the clients' addresses, which the NetworkPolicy checks
   annotations: {}
   ipFamilyPolicy: ""          # for all of the chart's Services, such as PreferDualStack
   ipFamilies: []              # default: the primary family of the Kubernetes cluster
 podServices:                  # one Service for each pod, for clients outside Kubernetes
   enabled: false
   type: LoadBalancer
+  externalTrafficPolicy: Local
   annotations: {}             # $(POD_NAME) is replaced
 
 tls:
@@ -72,7 +74,7 @@ terminationGracePeriodSeconds: 3600       # how long a deleted pod keeps voting 
 
 networkPolicy:
   enabled: true               # admits the pods of this namespace that have the label NAME-client: "true"
-  extraFrom: []               # more NetworkPolicyPeers, such as Prometheus' namespace
+  extraFrom: []               # more NetworkPolicyPeers, such as Prometheus' namespace, or addresses outside Kubernetes
 
 monitoring:
   labels: {}                  # by which Prometheus selects the ServiceMonitor and the rules

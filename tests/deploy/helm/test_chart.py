@@ -50,6 +50,19 @@ def test_the_package_has_the_alerts_the_dashboard_and_a_certificate_for_every_na
     assert needed <= set(found["Certificate", "shop-tls"]["spec"]["dnsNames"])
 
 
+@pytest.mark.parametrize("kind", ["LoadBalancer", "NodePort"])
+def test_external_services_keep_the_addresses_that_the_network_policy_admits(kind):
+    def policies(*values):
+        found = {name: one["spec"] for (what, name), one in render(*values).items() if what == "Service"}
+        return {name: policy for name, spec in found.items() if (policy := spec.get("externalTrafficPolicy"))}
+
+    external = f"service.type={kind}", "podServices.enabled=true"
+    assert policies(*external) == dict.fromkeys(("shop", "shop-0", "shop-1", "shop-2"), "Local")
+    assert policies(*external, "service.externalTrafficPolicy=Cluster")["shop"] == "Cluster"
+    assert policies(*external, "podServices.externalTrafficPolicy=null")["shop-0"] == "Local", "as with --reuse-values"
+    assert not policies("podServices.enabled=true", "podServices.type=ClusterIP"), "Kubernetes rejects it there"
+
+
 def test_a_shard_s_backup_job_may_connect_to_the_other_shards():
     found = render("backup.to=bucket/a", "shards.group=all")
     job = found["CronJob", "shop-backup"]["spec"]["jobTemplate"]["spec"]["template"]

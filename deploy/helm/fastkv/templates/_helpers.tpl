@@ -53,6 +53,14 @@ ports:
   {{- end }}
 {{- end }}
 
+{{/* With the policy Cluster, kube-proxy replaces the source address, which the NetworkPolicy then does not admit. */}}
+{{- define "fastkv.serviceType" -}}
+type: {{ .type }}
+{{- if ne .type "ClusterIP" }}
+externalTrafficPolicy: {{ .externalTrafficPolicy | default "Local" }}
+{{- end }}
+{{- end }}
+
 {{/* A node's configuration. The arguments are the root context and the number of nodes to list. */}}
 {{- define "fastkv.config" -}}
 {{- $root := first . }}

@@ -22,7 +22,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
+  {{- include "fastkv.serviceType" .Values.service | nindent 2 }}
   selector: {{- include "fastkv.selector" . | nindent 4 }}
   {{- include "fastkv.serviceSpec" . | nindent 2 }}
 {{- if .Values.podServices.enabled }}
@@ -36,8 +36,9 @@ metadata:
   labels: {{- include "fastkv.labels" $ | nindent 4 }}
   annotations: {{ toJson $.Values.podServices.annotations | replace "$(POD_NAME)" $pod }}
 spec:
-  type: {{ $.Values.podServices.type }}
+  {{- include "fastkv.serviceType" $.Values.podServices | nindent 2 }}
   {{- if or ($.Values.site).advertise ($.Values.site).name }}
+  # Peers must reach a pod that is starting or terminating, so its load balancer's health check must pass too.
   publishNotReadyAddresses: true
   {{- end }}
   selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
