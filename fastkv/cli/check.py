@@ -15,7 +15,7 @@ from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.stages import Stage, show_stages
 from fastkv.config import load_config
-from fastkv.errors import ConfigError, DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
+from fastkv.errors import ConfigError, DirectoryInUse, NoDataDirectory, NotReadable
 from fastkv.wire.members import MemberStatus
 
 directory_argument = click.argument("directory", type=NonEmptyPath(file_okay=False))
@@ -31,7 +31,8 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
 
     Reads every log record, store page and snapshot, and verifies their checksums and the state hash. Prints a summary
     and any corruption found, and changes nothing. If the node is configured with `storage.engine: postgres`, its
-    PostgreSQL tables are verified too.
+    PostgreSQL tables are verified too. An older copy of the directory is intact too: only the other nodes can tell
+    that it was reverted, when the node starts.
 
     Exit status: 0 intact, 1 corrupt or PostgreSQL is unreachable, 2 DIRECTORY is not a data directory, is unreadable,
     or is in use.
@@ -158,21 +159,11 @@ def _own_endpoints(report: dict[str, Any], endpoints: str, timeout_s: float) -> 
 def _replace_member(report: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberStatus]:
     """Remove the node from its cluster, add it as a new member, and return the resulting members."""
     from fastkv.cli.client_factory import connect
+    from fastkv.cli.member_replacement import replace_member
 
     node_id = (report["identity"] or {}).get("node_id", "")
     with connect(_own_endpoints(report, endpoints, timeout_s), timeout=timeout_s, cluster=_cluster_of(report)) as kv:
-        members: dict[str, MemberStatus] = {member["id"]: member for member in kv.admin({"do": "members"})["members"]}
-        known = members.get(node_id)
-        if known is None:
-            raise FastKVError(
-                f"{node_id or 'the node'} is not a member of that cluster; "
-                f"add it with `fastkv member add {node_id} HOST:PORT`"
-            )
-        kv.admin({"do": "remove", "id": node_id})
-        addition = {"do": "add", "id": node_id, "raft": known["raft"], "http": known["http"]}
-        answer = kv.admin({**addition, "vote": known["role"] != "learner"})
-    added: list[MemberStatus] = answer["members"]
-    return added
+        return replace_member(kv, node_id, timeout_s)
 
 
 def _show(report: dict[str, Any]) -> None:
@@ -230,10 +221,8 @@ def _show_repaired(report: dict[str, Any], *, added: bool) -> None:
         _line("next", "start the node" + ("; it has been removed, and added as a new member" if added else ""))
         return
     node_id = (report["identity"] or {}).get("node_id", "NODE_ID")
-    raft = next((member["raft"] for member in report["members"] if member["id"] == node_id), "") or "HOST:PORT"
     _line("next", f"replace the member in cluster {_cluster_of(report) or 'NAME'}, and start the node:")
-    _line("", f"fastkv member remove {node_id}")
-    _line("", f"fastkv member add {node_id} {raft}")
+    _line("", f"fastkv member replace {node_id}")
 
 
 def _line(heading: str, text: str, fg: str | None = None) -> None:

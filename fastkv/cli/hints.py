@@ -77,7 +77,7 @@ HINTS = {
     "CHANGE_REFUSED": "",
     "LOCK_LOST": "stop the work that the lock protects, and reacquire it; a longer TTL survives longer pauses",
     "REMOVED": "start it with an empty data directory and --join, and add it with `fastkv member add`",
-    "WRONG_DISK": "replace the member with `fastkv member remove` and `fastkv member add` (docs/operations.md)",
+    "WRONG_DISK": "replace the member with `fastkv member replace` (docs/operations.md)",
     "WRONG_ADDRESS": "stop the other node with that ID, or record the new address with `fastkv member update`",
     "SESSION_EXPIRED": CHECK_BEFORE_RETRY,
     "PARTLY_DONE": "the error lists the writes that failed or have an unknown outcome; check them before retrying",

@@ -4,7 +4,8 @@ from typing import Any
 
 import click
 
-from fastkv.cli.member_address import check_address
+from fastkv.cli.member_address import Checked, check_address
+from fastkv.cli.member_replacement import replace_member
 from fastkv.cli.node_identity import require_related
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import exit_on_error, print_json, print_table
@@ -13,7 +14,6 @@ from fastkv.cli.shard_choice import connect_to_shard, select_shard
 from fastkv.client import Client
 from fastkv.client.addresses import Address
 from fastkv.errors import ChangeRefused
-from fastkv.model.sites import DEFAULT_SITE
 from fastkv.wire.members import MemberStatus
 
 
@@ -47,8 +47,8 @@ def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.argument("raft")
 @click.argument("http", default="")
 @click.option("--learner", is_flag=True, help="Keep the node as a non-voting learner.")
-@click.option("--replaces", default="", metavar="NODE_ID", help="A dead voter to remove when the new node is promoted.")
-@click.option("--site", default="", metavar="NAME", help="The node's site. [default: default]")
+@click.option("--replaces", default="", metavar="NODE_ID", help="A dead member whose place the new node takes.")
+@click.option("--site", default="", metavar="NAME", help="The node's site, which may be a new one.")
 @cluster_options
 @shard_scope(Scope.ONE, changes=True)
 def add(
@@ -60,6 +60,8 @@ def add(
     RAFT is its binary protocol address and HTTP is its HTTP address, both as host:port. Start the node with `fastkv
     serve --join`. It joins as a learner and becomes a voter once it has caught up, if its site is the active one. The
     command fails if something else answers at RAFT, and warns if nothing does.
+
+    Without --site, the node joins the site in its configuration, that of the member that it replaces, or the only one.
 
     \b
     Example:
@@ -77,6 +79,8 @@ def add(
 @shard_scope(Scope.ONE, changes=True)
 def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Promote the learner NODE_ID to voter. Fails until the learner has caught up with the log.
+
+    A learner in a standby site votes once that site is active.
 
     \b
     Example:
@@ -97,6 +101,29 @@ def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> Non
       fastkv member remove node-2
     """
     _execute({"do": "remove", "id": node_id}, endpoints, timeout_s, as_json)
+
+
+@member.command()
+@click.argument("node_id")
+@cluster_options
+@shard_scope(Scope.ONE, changes=True)
+def replace(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Remove NODE_ID, whose data is lost, and add it again with the same addresses, site and role.
+
+    Start the node with an empty data directory, before or after this command. It copies the data from the other
+    members. The command fails if the node answers and has data.
+
+    \b
+    Example:
+      fastkv member replace node-2
+    """
+    with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
+        require_related(select_shard(endpoints, timeout_s).endpoints, timeout_s)
+        members = replace_member(kv, node_id, timeout_s)
+    if as_json:
+        print_json({"members": members})
+    else:
+        _show(members)
 
 
 @member.command()
@@ -146,8 +173,8 @@ def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_js
 def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, *, leaving: str = "") -> None:
     """Execute an admin request and print the members. With `leaving`, execute it only if that node is the leader."""
     with exit_on_error(as_json=as_json), connect_to_shard(endpoints, timeout_s) as kv:
-        warning = "" if request["do"] == "members" else _check_addresses(request, endpoints, timeout_s)
-        response = _members_unless_leader(kv, leaving) or kv.admin(request)
+        warning, site = Checked() if request["do"] == "members" else _check_addresses(request, endpoints, timeout_s)
+        response = _members_unless_leader(kv, leaving) or kv.admin(request | ({"site": site} if site else {}))
     if as_json:
         print_json(response | ({"warnings": [warning]} if warning else {}))
         return
@@ -156,24 +183,23 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
     _show(response["members"])
 
 
-def _check_addresses(request: dict[str, Any], endpoints: str, timeout_s: float) -> str:
-    """Check that the endpoints are one cluster, and that a new address leads to its node. Return a warning, or ""."""
+def _check_addresses(request: dict[str, Any], endpoints: str, timeout_s: float) -> Checked:
+    """Check that the endpoints are one cluster, and that a new address leads to its node."""
     answered = require_related(select_shard(endpoints, timeout_s).endpoints, timeout_s)
     cluster = next((each for each in answered if each.members), None)
     if not request.get("raft") or cluster is None:
-        return ""
+        return Checked()
     is_new = request["do"] == "add"
     try:
         address = Address.parse(request["raft"])
     except ValueError:
-        return ""       # the cluster refuses it, as it does the next case
+        return Checked()        # the cluster refuses it, as it does the next case
     if is_new == (request["id"] in cluster.members):
-        return ""
-    site = request.get("site", DEFAULT_SITE) if is_new else ""
-    warning = check_address(cluster, request["id"], address, timeout_s, site=site)
-    if warning and is_new:
-        return f"{warning}. It stays a learner without data until it runs there with --join"
-    return warning
+        return Checked()
+    checked = check_address(cluster, request["id"], address, timeout_s, site=request.get("site", ""))
+    if checked.warning and is_new:
+        return Checked(f"{checked.warning}. It stays a learner without data until it runs there with --join")
+    return checked
 
 
 def _members_unless_leader(kv: Client, node_id: str) -> dict[str, Any] | None:

@@ -1,12 +1,23 @@
 """Checks the address that `member add` or `member update` is about to record. The cluster accepts any."""
 
+from typing import NamedTuple
+
 from fastkv.cli.node_identity import Identity, identify
 from fastkv.client.addresses import Address
 from fastkv.errors import ChangeRefused, ProtocolError, Unavailable, WrongCluster
 
 
-def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: float, *, site: str = "") -> str:
-    """Return a warning if the node was not found at the address, and otherwise "".
+class Checked(NamedTuple):
+    """What was found at an address."""
+
+    warning: str = ""
+    """Empty unless the node was not found there."""
+    site: str = ""
+    """The site in the node's configuration, if it names one."""
+
+
+def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: float, *, site: str = "") -> Checked:
+    """Look for a node at an address.
 
     Raises ChangeRefused if something else answers there.
 
@@ -15,23 +26,22 @@ def check_address(cluster: Identity, node_id: str, address: Address, timeout_s: 
         node_id: The node that the operator expects.
         address: Its binary protocol address.
         timeout_s: The command's --timeout.
-        site: The site that a new member is added to.
+        site: The site that a new member is added to, if the operator has named it.
     """
     (found,) = identify([address], timeout_s, cluster=cluster.cluster)
     if isinstance(found, Identity):
-        mistake = _describe_mismatch(cluster, node_id, site, found)
+        if not (mistake := _describe_mismatch(cluster, node_id, site, found)):
+            return Checked(site=found.status.get("configured_site", ""))
     elif isinstance(found, WrongCluster):
         mistake = f"{address} is a node of another cluster ({found})"
     elif isinstance(found, ProtocolError):
         mistake = f"{address} is not the binary protocol port of a node ({found})"
     elif isinstance(found, Unavailable):        # a new node gets the users only once it is added
-        return ""
+        return Checked()
     else:
-        return f"{node_id} was not found at {address} ({found})"
-    if not mistake:
-        return ""
+        return Checked(f"{node_id} was not found at {address} ({found})")
     if not _reaches_members(cluster, timeout_s):
-        return f"from this machine, {mistake}"
+        return Checked(f"from this machine, {mistake}")
     raise ChangeRefused(f"{mistake}; nothing was changed")
 
 

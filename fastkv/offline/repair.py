@@ -24,6 +24,8 @@ from fastkv.storage.fsync import sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, write_identity
 
 NOTHING, COPIES, REPLAY, FETCH, NEW_MEMBER = "nothing", "copies", "replay", "fetch", "new member"
+DATA = ("wal", "store", "store.part", "store.ready", "store.old", "snapshots", HISTORY_NAME)
+"""What a node has stored under its disk ID."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +45,7 @@ def plan_repair(report: CheckReport) -> RepairPlan:
     copies = tuple(sorted({_top_level_entry(path, file) for file in corrupt_copies}))
     if parts & {LOG, IDENTITY}:
         # The identity goes first: without it, a node refuses to start with the remaining files.
-        names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots", HISTORY_NAME)
-        existing = tuple(path / name for name in names if (path / name).exists())
+        existing = tuple(path / name for name in (IDENTITY_FILE, *DATA) if (path / name).exists())
         return RepairPlan(NEW_MEMBER, existing, "remove the node from the cluster, then add it as a new member")
     if STORE in parts and report.log.base_index == 0:
         return RepairPlan(REPLAY, (*copies, path / "store"), "the node rebuilds its store from its log")
@@ -83,26 +84,37 @@ def execute_repair(report: CheckReport, plan: RepairPlan) -> Path | None:
             sync_directory(path / "store")
         sync_directory(path)
     elif plan.kind == NEW_MEMBER:
-        known = report.identity or _store_identity(report)
+        known = report.identity or store_identity(report)
         if known:
-            names = {name: known[name] for name in ("cluster", "node_id")}
-            write_identity(path / IDENTITY_FILE, {"format": FORMAT, **names, "disk": generate_disk_id(), "joins": True})
-            chown_to_owner(path, path / IDENTITY_FILE)
+            renew_identity(path, known)
     return destination
 
 
-def _create_quarantine_directory(path: Path) -> Path:
+def renew_identity(path: Path, known: dict[str, object]) -> None:
+    """Give a data directory a new disk ID, with which its node waits to be added. It keeps the `known` names."""
+    names = {name: known[name] for name in ("cluster", "node_id")}
+    write_identity(path / IDENTITY_FILE, {"format": FORMAT, **names, "disk": generate_disk_id(), "joins": True})
+    chown_to_owner(path, path / IDENTITY_FILE)
+
+
+def quarantine_path(path: Path) -> Path:
+    """Return an unused name in a data directory for quarantined files."""
     stamp = time.strftime("damaged-%Y-%m-%d-%H%M%S", time.gmtime())
     number = 1
     while (destination := path / (stamp if number == 1 else f"{stamp}-{number}")).exists():
         number += 1
+    return destination
+
+
+def _create_quarantine_directory(path: Path) -> Path:
+    destination = quarantine_path(path)
     destination.mkdir()
     chown_to_owner(path, destination)
     sync_directory(path)
     return destination
 
 
-def _store_identity(report: CheckReport) -> dict[str, object]:
+def store_identity(report: CheckReport) -> dict[str, object]:
     """Return the cluster and node ID from the store; empty if it has none."""
     cluster, _, node_id = report.store.identity.decode(errors="replace").partition("\0")
     return {"cluster": cluster, "node_id": node_id} if node_id else {}

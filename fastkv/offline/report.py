@@ -6,7 +6,7 @@ from typing import Any
 
 from fastkv.node.cluster.members import describe_member
 from fastkv.offline.check import LOG, STORE, CheckReport, Corruption, SnapshotFile, check, locked
-from fastkv.offline.repair import NEW_MEMBER, RepairPlan, execute_repair, plan_repair
+from fastkv.offline.repair import NEW_MEMBER, RepairPlan, execute_repair, plan_repair, store_identity
 from fastkv.raft import Membership
 from fastkv.storage.backup_format import Stage, silent_stage
 from fastkv.storage.lmdb.format import DATA_FILE
@@ -33,6 +33,7 @@ def repair(path: Path, decide: Callable[[Description], bool], stage: Stage = sil
     with locked(path):
         report = check(path, stage)
         described = describe(report)
+        described["identity"] = report.identity or store_identity(report) or None       # the member to replace
         if described["damages"] and decide(described):
             destination = execute_repair(report, plan_repair(report))
             described["set_aside_in"] = str(destination) if destination else None

@@ -184,8 +184,7 @@ def test_without_the_cluster_the_commands_are_named(data: Path) -> None:
     flip(data / "wal" / f"{1:016x}.wal", 5000)
     ended = run("repair", data, "--yes")
     assert ended.returncode == 0, ended.stderr
-    assert f"fastkv member remove {NODE}" in ended.stdout
-    assert f"fastkv member add {NODE}" in ended.stdout
+    assert f"fastkv member replace {NODE}" in ended.stdout
     identity = json.loads((data / "identity.json").read_text())
     assert identity["joins"] is True
     left = sorted(path.name for path in data.iterdir() if not path.name.startswith("damaged-"))

@@ -175,6 +175,7 @@ COMMANDS_ON_ONE: dict[str, Any] = {       # the arguments, and the exit status
     "member list": ("", 0),
     "member promote": ("node-9", 1),
     "member remove": ("node-9", 1),
+    "member replace": ("node-9", 1),
     "member update": (f"node-9 {UNUSED}", 1),
     "quota list": ("", 0),
     "quota set": ("0", 0),

@@ -130,7 +130,7 @@ def test_a_site_is_added_to_a_running_cluster_and_takes_over(tmp_path):
         west.start()
         eventually(west.health)
         add = "member", "add", "west-1", west.endpoint, f"127.0.0.1:{west.http_port}"
-        assert "pass --site west" in run(*add, env=cli_environment(first)).stderr
+        assert "pass --site west" in run(*add, "--site", "wets", env=cli_environment(first)).stderr
         assert run(*add, "--site", "west", env=cli_environment(first)).exit_code == 0
         eventually(lambda: west.health()["status"] == "ok", what="the learner to be ready")
         assert [sites_of(west)[name]["state"] for name in ("default", "west")] == ["active", "standby"]

@@ -29,7 +29,6 @@ from fastkv._core.marks import mark
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
 from fastkv.model.capabilities import capabilities_of
-from fastkv.model.sites import DEFAULT_SITE
 from fastkv.node.cluster.auth_changes import AuthChanges
 from fastkv.node.cluster.eligibility import TransferReason
 from fastkv.node.cluster.members import describe_member
@@ -40,6 +39,7 @@ from fastkv.raft import (
     AddMember,
     ChangeRefused,
     Member,
+    Membership,
     NotLeader,
     Promote,
     Raft,
@@ -164,7 +164,7 @@ class Admin:
                 self._raft.transfer(to, TransferReason.REQUEST)
                 self._waiting.append(_PendingChange(0, now + self._parameters.request_timeout_ticks, deliver, to))
             else:
-                self._schedule(parse_change(request), deliver, now)
+                self._schedule(parse_change(request, self._raft.membership), deliver, now)
         except ChangeRefused as refused:
             deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
         except ValueError as error:
@@ -311,7 +311,7 @@ class Admin:
             )
 
 
-def parse_change(request: Request) -> Change:
+def parse_change(request: Request, current: Membership) -> Change:
     """Parse a request into a membership change. Raise ValueError if it is invalid."""
     action, node_id = request.get("do"), _text(request, "id")
     site = _text(request, "site")
@@ -331,7 +331,8 @@ def parse_change(request: Request) -> Change:
         if site and not NODE_ID.fullmatch(site):
             raise ValueError(f'"site" must be {NODE_ID_ALLOWED}')
         replaces = _text(request, "replaces")
-        return AddMember(Member(node_id, raft, http, promote=vote, replaces=replaces, site=site or DEFAULT_SITE))
+        site = site or _implied_site(current, node_id, replaces)
+        return AddMember(Member(node_id, raft, http, promote=vote, replaces=replaces, site=site))
     if action == "promote":
         return Promote(node_id)
     if action == "remove":
@@ -342,6 +343,15 @@ def parse_change(request: Request) -> Change:
             raise ValueError('at least one of "raft" and "http" is required, as host:port')
         return moved
     raise ValueError('"do" must be members, add, promote, remove, update, rules, transfer, quotas, quota or defrag')
+
+
+def _implied_site(current: Membership, node_id: str, replaces: str) -> str:
+    """Return the site of a new member that names none. Raise ValueError if it could be meant for several."""
+    if replaces:
+        return current.site_of(replaces)
+    if len(current.sites) > 1:
+        raise ValueError(f'the site of {node_id} is required (--site, or "site"): {" or ".join(current.sites)}')
+    return current.active_site
 
 
 def _address(request: Request, name: str) -> str:

@@ -151,3 +151,6 @@ def test_a_second_release_joins_as_a_site_and_takes_over(cluster, members, tmp_p
     monkeypatch.setenv("FASTKV_ENDPOINTS", cluster.endpoints)
     wait_for_voters(members, 3)
     assert set(members.probe_voters()) == set(cluster.nodes)
+    own["node-4"] = addresses_of(cluster.new_node("node-4"))
+    assert members.join(3)
+    assert members.list_members()["node-4"]["site"] == "default", "the first release scales while it is the standby"

@@ -1,5 +1,6 @@
 """Membership changes and leadership transfers, requested on any node."""
 
+from functools import partial
 from typing import Any
 
 import orjson
@@ -11,7 +12,7 @@ from fastkv.node.cluster.admin import parse_change
 from fastkv.node.dispatch import handle_frame
 from fastkv.raft import AddMember, Member, Membership, Message, Promote, Remove, UpdateAddress
 from fastkv.raft.membership import plan
-from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
+from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW
 from tests.marks import expect_mark
 from tests.node.conftest import Bench
 from tests.storage.logs import configuration
@@ -216,7 +217,7 @@ def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench)
     three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=segments))
     three.sync()
     assert answers == [], "the second half is not committed"
-    three.receive(Message(HEARTBEAT, "node-3", "node-1", 2, index=2, commit=2))
+    three.receive(Message(APPEND, "node-3", "node-1", 2, index=2, log_term=1, commit=2))
     three.sync()
     three.node.peers.lost("node-2")
     assert [(status, sorted(roles(answer))) for status, answer in answers] == [(Status.OK, ["node-1", "node-3"])]
@@ -288,9 +289,20 @@ def test_a_malformed_request_frame_closes_the_link(three: Bench, body: bytes) ->
         handle_frame(three.node, "node-2", Opcode.ADMIN, 0, 7, body)
 
 
+def test_a_new_member_needs_a_site_only_if_it_could_be_meant_for_several() -> None:
+    east = Membership.of([Member("a", site="east")])
+    both = Membership.of([Member("a"), Member("x", site="west")])
+    assert parse_change(ADD, east).member.site == "east"
+    assert parse_change(ADD | {"replaces": "x"}, both).member.site == "west"
+    assert parse_change(ADD | {"site": "north"}, both).member.site == "north"
+    with pytest.raises(ValueError, match=r"the site of node-4 is required .*: default or west"):
+        parse_change(ADD, both)
+
+
 def test_requests_map_to_membership_changes() -> None:
-    assert parse_change({"do": "add", "id": "d", "raft": "r:1"}) == AddMember(Member("d", "r:1", promote=True))
-    assert parse_change(ADD) == AddMember(Member("node-4", "there:4", "there:84"))
-    assert parse_change({"do": "promote", "id": "d"}) == Promote("d")
-    assert parse_change({"do": "remove", "id": "d"}) == Remove("d")
-    assert parse_change({"do": "update", "id": "d", "http": "h:1"}) == UpdateAddress("d", "", "h:1")
+    parse = partial(parse_change, current=Membership.of([Member("a")]))
+    assert parse({"do": "add", "id": "d", "raft": "r:1"}) == AddMember(Member("d", "r:1", promote=True))
+    assert parse(ADD) == AddMember(Member("node-4", "there:4", "there:84"))
+    assert parse({"do": "promote", "id": "d"}) == Promote("d")
+    assert parse({"do": "remove", "id": "d"}) == Remove("d")
+    assert parse({"do": "update", "id": "d", "http": "h:1"}) == UpdateAddress("d", "", "h:1")

@@ -39,6 +39,11 @@ def node_at(ordinal: int) -> str:
     return f"{os.environ.get('SITE', 'node')}-{ordinal + 1}"
 
 
+def own_site() -> str:
+    """Return the site of this release's nodes."""
+    return os.environ.get("SITE", "default")
+
+
 def host(ordinal: int) -> str:
     """Return a pod's DNS name."""
     name = os.environ["RELEASE_NAME"]
@@ -98,7 +103,7 @@ def probe(member: Any, committed: int, stopping: str) -> str:
 def list_voters() -> list[Any]:
     """Return this release's members that vote, or would vote in an active site."""
     members = list_members().values()
-    own = [member for member in members if member.get("site", "default") == os.environ.get("SITE", "default")]
+    own = [member for member in members if member.get("site", "default") == own_site()]
     return [member for member in own if member["role"] == "voter"] or own
 
 
@@ -130,9 +135,8 @@ def join(ordinal: int) -> bool:
             kept.mkdir(parents=True)
             directory.rename(kept / node_id)
             print(f"{node_id} is not a member: moved its old data to {kept}")
-        site = {"site": os.environ["SITE"]} if "SITE" in os.environ else {}
         name = peer_host(ordinal)
-        admin(do="add", id=node_id, raft=f"{name}:9001", http=f"{name}:8081", vote=True, **site)
+        admin(do="add", id=node_id, raft=f"{name}:9001", http=f"{name}:8081", vote=True, site=own_site())
         print(f"added {node_id}")
     return True
 
