@@ -231,3 +231,5 @@ class PeerStatus:
     snapshot_attempts: int = 0
     """The number of snapshots that the peer has begun to fetch since it last caught up."""
     site: SiteReport | None = None
+    stored: dict[int, tuple[int, int]] = field(default_factory=dict)
+    """For each member's disk ID, the term and index of a committed entry that has been on it; see `reverts`."""

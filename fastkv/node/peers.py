@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from fastkv.node.cluster.reverts import RevertDetector
 from fastkv.node.components import Components
 from fastkv.node.interfaces import Addresses
 from fastkv.wire.introduction import Introduction
@@ -12,6 +13,7 @@ class Peers:
 
     def __init__(self, parts: Components) -> None:
         self._parts = parts
+        self._reverts = RevertDetector(parts.raft, parts.parameters.disk)
         self._campaigns_first = False
         """Whether this node starts a new cluster's first election as soon as the members have met."""
 
@@ -22,6 +24,7 @@ class Peers:
         parts = self._parts
         now = parts.ticks.now
         status = parts.gossip.handle_status(node_id, body, now)
+        self._reverts.handle_report(node_id, status.stored)
         parts.receiver.note_term(status.term)
         parts.one_way_links.handle_status(node_id, now)
         parts.catch_up.handle_status(status, now)
@@ -52,6 +55,7 @@ class Peers:
             catching_up=parts.catch_up.remaining_ms(now),
             snapshot_attempts=parts.fetch.attempts.count,
             site=parts.sites.report(),
+            stored=self._reverts.report(),
         )
         if parts.hash_checker.alarm != alarm:       # the state hashes differ
             parts.admission.update(now)

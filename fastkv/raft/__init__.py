@@ -47,6 +47,7 @@ membership entry in the log is in effect, whether or not it is committed.
 **Caveats.** This package neither creates nor transfers snapshots: it reports that one is needed, and the caller reports
 when it is installed. Leader leases are only as safe as the clock-drift bound behind `RaftParameters.leader_lease_ns`. A
 member that lost its disk must not rejoin under its old identity; the caller must enforce this (`Member.disk`).
+Nor must one for which `step` has raised `DiskReverted`.
 """
 
 from fastkv.raft.log import LogReader, RaftLog
@@ -73,6 +74,7 @@ from fastkv.raft.types import (
     LEADER,
     LEARNER,
     PRE_CANDIDATE,
+    DiskReverted,
     Leadership,
     NotLeader,
     Overloaded,
@@ -90,6 +92,7 @@ __all__ = [
     "PRE_CANDIDATE",
     "AddMember",
     "ChangeRefused",
+    "DiskReverted",
     "InvariantViolation",
     "Leadership",
     "LogReader",

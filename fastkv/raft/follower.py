@@ -6,7 +6,7 @@ from fastkv.model.raft_log_types import Segment
 from fastkv.raft import promotion
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, READ_INDEX, Message
 from fastkv.raft.read_index import MAX_PENDING_READS
-from fastkv.raft.types import FOLLOWER, LEARNER
+from fastkv.raft.types import FOLLOWER, LEARNER, DiskReverted
 from fastkv.support.invariants import InvariantViolation
 
 if TYPE_CHECKING:
@@ -80,6 +80,7 @@ def _merge_segment(raft: Raft, segment: Segment) -> None:
 
 def acknowledge(raft: Raft, to: str, index: int) -> None:
     """Acknowledge the entries up to `index` once they are durable."""
+    raft.acknowledged_term = raft.term
     raft.send_once_durable(Message(APPEND_REPLY, raft.node_id, to, raft.term, index=index))
 
 
@@ -87,8 +88,11 @@ def handle_heartbeat(raft: Raft, message: Message) -> None:
     """Handle a heartbeat. Reply immediately, because the reply promises nothing about the disk."""
     follow(raft, message)
     raft.match_index = message.index
-    # Entries that this member acknowledged in this term match, even if it has since restarted and lost track.
-    raft.verified_index = max(raft.verified_index, message.index)
+    if message.index > raft.verified_index:
+        if message.index > raft.log.last_index or raft.acknowledged_term < raft.term:
+            raise DiskReverted(f"it has acknowledged entry {message.index} to {message.frm} in term {raft.term}")
+        # Entries that this member acknowledged in this term match, even if it has since restarted and lost track.
+        raft.verified_index = message.index
     raft.commit_to(min(message.commit, raft.verified_index))
     raft.send(
         Message(

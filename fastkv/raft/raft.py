@@ -121,6 +121,8 @@ class Raft:
         """The highest commit index that a leader has sent. It may be beyond this member's log."""
         self.match_index = 0
         """The last entry for which the current leader counts this follower, according to its heartbeats."""
+        self.acknowledged_term = hard_state.term
+        """The latest term in which this member may have acknowledged entries."""
         self.low_water = 0
         """Every member has the entries up to this index, so none will request them again."""
         self.votes: dict[str, bool] = {}

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from fastkv.raft import follower, promotion
 from fastkv.raft.membership import Membership
-from fastkv.raft.messages import APPEND_REPLY, SNAPSHOT, Message
+from fastkv.raft.messages import SNAPSHOT, Message
 from fastkv.support.invariants import require
 
 if TYPE_CHECKING:
@@ -61,4 +61,4 @@ def restored(raft: Raft, index: int, term: int, membership: Membership, *, log_k
     raft.skip_to(index)
     raft.membership_changed()
     if raft.leader:
-        raft.send_once_durable(Message(APPEND_REPLY, raft.node_id, raft.leader, raft.term, index=index))
+        follower.acknowledge(raft, raft.leader, index)

@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from fastkv.support.invariants import InvariantViolation
+
 FOLLOWER: Final = 0
 PRE_CANDIDATE: Final = 1
 CANDIDATE: Final = 2
@@ -29,6 +31,10 @@ class Transferring(ProposalRefused):
 
 class Overloaded(ProposalRefused):
     """The uncommitted entries would exceed `max_uncommitted_bytes`."""
+
+
+class DiskReverted(InvariantViolation):
+    """This member has lost entries that were durable, and perhaps a vote. It must never act as that member again."""
 
 
 class Leadership(NamedTuple):

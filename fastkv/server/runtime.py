@@ -32,10 +32,10 @@ from fastkv.config.logging_setup import flush_logs, lost_lines, set_node_context
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
 from fastkv.errors import ConfigError, DamagedStore, DataElsewhere, FastKVError
 from fastkv.node import Addresses, Transport
-from fastkv.offline import rejoin
+from fastkv.offline import rejoin, reverted
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.offline.self_repair import discard_corrupt_store
-from fastkv.raft import CANDIDATE, LEADER
+from fastkv.raft import CANDIDATE, LEADER, DiskReverted
 from fastkv.server import fd_limit, malloc_tuning, reserved_memory, secured_data, shard_metrics, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
@@ -129,6 +129,8 @@ async def _serve(config: NodeConfig) -> int:
         rejection = Rejection(config, directory.disk)
         if reason := rejection.read():
             return rejection.explain(reason)
+        if reverted.quarantine_if_marked(directory):
+            return RESTART
         rejoin.empty_if_marked(config, directory)
         try:
             runtime = Runtime(config, directory)
@@ -471,12 +473,16 @@ class Runtime:
 
     def _abort(self, error: BaseException) -> None:
         """Exit immediately after an invariant violation or a disk failure. Nothing more may be acknowledged."""
-        if isinstance(error, DamagedStore):
-            log.critical("restarting to repair the store: %s", error)
-            try:
+        try:
+            if isinstance(error, DamagedStore):
+                log.critical("restarting to repair the store: %s", error)
                 _restart()
-            except OSError as failure:
-                error = failure
+            if isinstance(error, DiskReverted):
+                log.critical("this node's disk was reverted to an older state: %s. Restarting without its data", error)
+                reverted.mark(self.config.data_dir)
+                _restart()
+        except OSError as failure:
+            error = failure
         refused = isinstance(error, DataElsewhere)      # a startup check that had to wait for PostgreSQL
         log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
         flush_logs()

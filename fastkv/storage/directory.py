@@ -8,6 +8,7 @@ last_corruption  empty; its time is when the store was last found corrupt: see `
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 shard_trial.json  the requests that a first split would break: see `server.trial_recorder`
 rejoin          a marker: the next start empties the directory; see `offline.rejoin`
+reverted/       a marker: the next start moves the data into it; see `offline.reverted`
 secured         a marker: the node has run with `auth.enabled`; see `server.secured_data`
 certified       a marker: likewise, with `tls.verify_clients`
 wal/            the write-ahead log

@@ -23,7 +23,7 @@ def prepare_machines(cluster: Cluster, command: list[str]) -> None:
     match command:
         case ["serve", *_, "--node-id", name, "--join"]:
             cluster.nodes[name] = cluster.new_node(name)
-        case ["member", "remove", "node-2" as name]:
+        case ["member", "replace", name]:
             cluster.nodes[name].kill()
             shutil.rmtree(cluster.nodes[name].data_path)
         case ["member", "add", name, *_, "--replaces", dead]:
@@ -51,7 +51,7 @@ def execute(cluster: Cluster, command: list[str]) -> None:
     if "--endpoints" in command:
         del command[-2:]
     eventually(succeeds, what=shlex.join(command))
-    if command[:2] == ["member", "add"]:
+    if command[:2] in (["member", "add"], ["member", "replace"]):
         eventually(lambda: command[2] in voters(cluster.nodes["node-1"]), what=f"{command[2]} to vote")
 
 

@@ -49,7 +49,7 @@ def in_role(role: int) -> SingleNode:
 @pytest.mark.parametrize("kind", [k for k in KIND_NAMES if k not in (PRE_VOTE, PRE_VOTE_REPLY)], ids=KIND_NAMES.get)
 def test_5_1_a_server_that_sees_a_later_term_adopts_it_and_follows(role: int, kind: int) -> None:
     member = in_role(role)
-    member.receive(kind, "c", 7, index=9, log_term=6)
+    member.receive(kind, "c", 7, index=0 if kind == HEARTBEAT else 9, log_term=6)      # it has acknowledged nothing
     if kind == TIMEOUT_NOW:         # the leader of term 7 says: campaign
         assert (member.raft.role, member.raft.term) == (CANDIDATE, 8)
         return

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from fastkv.model.raft_log_types import HardState
-from fastkv.raft import FOLLOWER, LEADER, InvariantViolation, Message
+from fastkv.raft import FOLLOWER, LEADER, DiskReverted, InvariantViolation, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, KIND_NAMES, READ_INDEX_REPLY
 from fastkv.raft.progress import PROBE, REPLICATE
 from tests.raft.harness import batch, run_of
@@ -99,7 +99,7 @@ def test_3_8_a_member_whose_disk_lacks_what_it_has_acknowledged_stops() -> None:
     member = SingleNode(1, 1, 1)
     member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=3, commit=3))
     assert member.raft.commit_index == 3
-    with pytest.raises(InvariantViolation, match="commit index 4 is after the last log index 3"):
+    with pytest.raises(DiskReverted, match="acknowledged entry 4 to b"):
         member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=4, commit=4))
 
 

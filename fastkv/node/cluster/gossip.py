@@ -71,6 +71,7 @@ class Gossip:
         catching_up: Mapping[str, int] | None = None,
         snapshot_attempts: int = 0,
         site: SiteReport | None = None,
+        stored: Iterable[tuple[int, int, int]] = (),
     ) -> None:
         """Send this node's status to all peers, and compare the state hashes."""
         raft = self._raft
@@ -99,6 +100,7 @@ class Gossip:
             "limits": list(limits),
             "catching_up": catching_up or {},
             "snapshot_attempts": snapshot_attempts,
+            "stored": [list(each) for each in stored],
             "time": time,
             "clocks": None if clocks is None else list(clocks),
             "protocol": self._parameters.protocol_version,
@@ -145,6 +147,7 @@ class Gossip:
                 {str(peer): int(ms) for peer, ms in fields.get("catching_up", {}).items()},
                 int(fields.get("snapshot_attempts", 0)),
                 _parse_site(fields.get("site")),
+                {int(disk): (int(term), int(index)) for disk, term, index in fields.get("stored", ())},
             )
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:
