@@ -398,10 +398,12 @@ def _plan_add(current: Membership, member: Member) -> Membership:
         raise ChangeRefused(f"member {member.node_id!r} already exists; remove it first or choose another ID")
     if len(current.members) >= MAX_MEMBERS:
         raise ChangeRefused(f"too many members: the limit is {MAX_MEMBERS}")
-    if member.replaces and member.replaces not in current.voters:
+    if member.replaces and member.replaces not in current.voters_in(current.site_of(member.replaces)):
         raise ChangeRefused(f"cannot replace {member.replaces!r}: it is not a voter")
-    if member.replaces and member.site != current.active_site:
+    if member.replaces and member.site != current.site_of(member.replaces):
         raise ChangeRefused(f"cannot replace {member.replaces!r} from site {member.site!r}: it is in another site")
+    if (replaced := current.get(member.replaces)) is not None and member.site != current.active_site:
+        current, member = current.without([replaced]), replace(member, replaces="")       # no quorum depends on it
     if len({*current.sites, member.site}) > MAX_SITES:
         raise ChangeRefused(f"too many sites: the limit is {MAX_SITES}")
     _check_addresses(current, member.node_id, member.raft, member.http)
@@ -434,7 +436,9 @@ def _plan_promote(current: Membership, member: Member) -> Membership:
     if member.node_id in current.voters:
         raise ChangeRefused(f"{member.node_id} is already a voter")
     if member.site != current.active_site:
-        raise ChangeRefused(f"{member.node_id} is in site {member.site!r}, which is not active; switch the site")
+        if member.promote:
+            raise ChangeRefused(f"{member.node_id} is in site {member.site!r}, which is not active; switch the site")
+        return current.with_member(replace(member, promote=True))
     voters = {*current.voters, member.node_id} - {member.replaces}
     promoted = replace(member, promote=False, replaces="")
     return current.with_member(promoted).joint(voters)
