@@ -846,6 +846,7 @@ paths:
                 type: object
                 properties:
                   unreached: {type: array, items: {type: string}, description: The shards that lack the change}
+                  unreached_sites: {type: array, items: {type: string}, description: The sites that lack the change}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
         "409": {$ref: "#/components/responses/ChangeRefused"}

@@ -14,6 +14,7 @@ from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.import_export.formats.expiry import LATEST_S
+from fastkv.wire.access import UNREACHED_FIELDS, describe_unreached
 
 SECRET_BYTES = 32
 ADMIN = "admin"
@@ -269,7 +270,7 @@ def create(
     created = {"token": f"{name}.{secret}", "ends_ms": expires_ms or None}
     if not as_json:
         click.echo(created["token"])
-    _require_all_shards(response, as_json, **created)
+    _require_reached(response, as_json, **created)
     if as_json:
         print_json(created)
 
@@ -318,21 +319,18 @@ def _password(name: str, *, is_new: bool = True) -> str:
 def _change_rules(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, **options: Any) -> None:
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, **options) as kv:
         response = kv.admin({"do": "rules", **request})
-    _require_all_shards(response, as_json)
+    _require_reached(response, as_json)
     if as_json:
         print_json({"done": True})
     else:
         click.echo(f"{request.get('set') or request.get('add') or request['remove']} {request['name']}: done")
 
 
-def _require_all_shards(response: dict[str, Any], as_json: bool, **result: Any) -> None:
-    """Exit with an error if a shard lacks a change that is done."""
-    if unreached := response.get("unreached"):
-        message = (
-            f"the change is done, but has not reached these shards: {', '.join(unreached)}. They keep the old access "
-            "until they reach another shard; see `fastkv shard status`"
-        )
-        fail(message, "FAILED", Exit.FAILED, as_json=as_json, unreached=unreached, **result)
+def _require_reached(response: dict[str, Any], as_json: bool, **result: Any) -> None:
+    """Exit with an error if a shard or a site lacks a change that is done."""
+    if message := describe_unreached(response):
+        unreached = {name: response[name] for name in UNREACHED_FIELDS if name in response}
+        fail(message, "FAILED", Exit.FAILED, as_json=as_json, **unreached, **result)
 
 
 def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float, as_json: bool) -> None:

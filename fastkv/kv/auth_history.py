@@ -1,8 +1,8 @@
-"""The history by which shards merge their users, roles and tokens (docs/adr/0105).
+"""The history by which shards and sites merge their users, roles and tokens (docs/adr/0105, 0176).
 
 It is the field `history` of the encoded `AuthDocument`:
 
-    deployment   the shards that it belongs to
+    deployment   the shards that it belongs to, or `sites`
     seen         the newest change of each writer that the document includes
     stamps       for each entry, the change that created it and the one that last set it
     added        for each list in an entry, the changes that added its items, unless that was the entry's last one
@@ -27,6 +27,8 @@ import orjson
 
 from fastkv.kv.auth import CHANNELS, EXPLICIT_CHANNELS, SECURED, AuthDocument, User, decode_user, encode_user
 
+SITES = "sites"
+"""Takes the place of the deployment in a cluster that has sites, and has never been a shard."""
 _SECTIONS = ("users", "roles", "tokens")
 _REQUIRED = "required"
 _PASSWORDS = "passwords"
@@ -107,10 +109,18 @@ def _with_implied_channels(role: _Entry) -> _Entry:
     return role.with_items(lists)
 
 
+def deployment_of(document: bytes) -> str:
+    """Return the deployment whose history a document has, or an empty string. Raise ValueError if it is invalid."""
+    try:
+        history = orjson.loads(document).get("history") if document else None
+        return "" if history is None else str(history["deployment"])
+    except (AttributeError, KeyError, TypeError) as error:
+        raise ValueError(f"invalid document of users and roles: {error!r}") from None
+
+
 def has_history(document: bytes, deployment: str) -> bool:
     """Return whether a document has the history of this deployment."""
-    history = orjson.loads(document).get("history") if document else None
-    return history is not None and bool(history["deployment"] == deployment)
+    return deployment_of(document) == deployment
 
 
 def begin_history(document: bytes, deployment: str, *, from_backup: bool = False) -> bytes:

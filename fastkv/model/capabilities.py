@@ -120,6 +120,8 @@ class Capabilities:
         """The users' document records that authentication was on, and that its roles list all their channels."""
         self.foundings: Final = version >= 12
         """The membership has the cluster's identity."""
+        self.site_copies: Final = version >= 12
+        """Sites confirm entries and merge their users, and a shard that has gone back before a split yields."""
         self.revision_clock: Final = version >= 12
         """The first membership of a restored cluster can skip revisions."""
 

@@ -114,6 +114,8 @@ class Shard:
     """Clients should prefer the first."""
     disk: str = ""
     """One of its disk IDs, which an empty cluster of the same name lacks. Release 0.5 has recorded none."""
+    split_from: str = ""
+    """The name of the shard that it has taken its slots over from. It reports that only after the takeover."""
 
     def __repr__(self) -> str:      # Python refuses to print an integer of this size
         return f"Shard({self.to_json()})"
@@ -132,6 +134,15 @@ class Shard:
         """The peer addresses of the nodes."""
         return [node.raft for node in self.nodes]
 
+    @property
+    def sites(self) -> set[str]:
+        """The sites of the nodes."""
+        return {node.site for node in self.nodes}
+
+    def missing_sites(self, other: Shard) -> list[str]:
+        """Return the sites of another shard in which this one has no node, so that a promotion would leave it out."""
+        return sorted(other.sites - self.sites) if len(other.sites) > 1 else []
+
     def within(self, sites: Collection[str]) -> Shard:
         """Return the shard with only its nodes in these sites, unless it has none there."""
         nodes = tuple(node for node in self.nodes if node.site in sites)
@@ -144,8 +155,8 @@ class Shard:
     def to_json(self) -> dict[str, Any]:
         """Return the shard as JSON values."""
         nodes = [node.to_json() for node in self.nodes]
-        disk = {"disk": self.disk} if self.disk else {}
-        return {"name": self.name, "slots": self.slots_text, "epoch": self.epoch, "nodes": nodes, **disk}
+        optional = {name: value for name, value in (("disk", self.disk), ("split_from", self.split_from)) if value}
+        return {"name": self.name, "slots": self.slots_text, "epoch": self.epoch, "nodes": nodes, **optional}
 
     @classmethod
     def from_json(cls, fields: object) -> Shard:
@@ -156,6 +167,7 @@ class Shard:
             epoch=field(fields, "epoch", int),
             nodes=tuple(map(Endpoints.from_json, field(fields, "nodes", list))),
             disk=field(fields, "disk", str, ""),
+            split_from=field(fields, "split_from", str, ""),
         )
 
     def retires(self, claim: Shard) -> bool:
@@ -174,6 +186,14 @@ def resolve(claims: Iterable[Shard], taken: int = 0) -> list[Shard]:
             found[claim.name] = replace(claim, slots=claim.slots & ~taken) if claim.slots & taken else claim
             taken |= claim.slots
     return sorted((each for each in found.values() if each.slots), key=lambda each: each.slots & -each.slots)
+
+
+def descendants(name: str, claims: Collection[Shard]) -> list[Shard]:
+    """Return the claims of the shards that were split off the shard with this name, or off one of those."""
+    ancestors = {name}
+    while more := {each.name for each in claims if each.split_from in ancestors} - ancestors:
+        ancestors |= more
+    return [each for each in claims if each.split_from in ancestors and each.name != name]
 
 
 def missing_slots(shards: Iterable[Shard]) -> int:
@@ -211,6 +231,8 @@ class ShardStage(StrEnum):
     """It has the record from a backup, and serves nothing until `fastkv shard init` replaces that."""
     RETIRED = "retired"
     """An operator has replaced it. It keeps its keys, but serves none."""
+    YIELDED = "yielded"
+    """It had gone back to before a split, and has given up the moved slots again. It keeps their keys."""
 
 
 TRANSITIONS = {
@@ -236,12 +258,19 @@ TRANSITIONS = {
     (ShardStage.SPLITTING, ShardStage.RETIRED),
     (ShardStage.RELEASED, ShardStage.RETIRED),
     (ShardStage.SWEEPING, ShardStage.RETIRED),
+    (ShardStage.YIELDED, ShardStage.RETIRED),
+    # It learns that a shard which was split off it has some of its slots.
+    (ShardStage.SERVING, ShardStage.YIELDED),
+    (ShardStage.SPLITTING, ShardStage.YIELDED),
+    (ShardStage.SWEEPING, ShardStage.YIELDED),
+    (ShardStage.YIELDED, ShardStage.SWEEPING),      # init decides whose keys to keep
     # It records other shards or addresses. A released record must stay as it is, because the standby compares it.
     (ShardStage.SERVING, ShardStage.SERVING),
     (ShardStage.SPLITTING, ShardStage.SPLITTING),
     (ShardStage.SWEEPING, ShardStage.SWEEPING),
     (ShardStage.CANCELLED, ShardStage.CANCELLED),
     (ShardStage.RETIRED, ShardStage.RETIRED),
+    (ShardStage.YIELDED, ShardStage.YIELDED),
 }
 """The stages before and after a record that a leader may propose. Apply accepts any: another release may lead."""
 
@@ -284,7 +313,7 @@ class ShardRecord:
     retired: tuple[Shard, ...] = ()
     """The shards that an operator has replaced or declared destroyed, each with the epoch of its successor."""
     former: Shard | None = None
-    """What this shard had when it learned that it is retired. It keeps those keys, but serves none."""
+    """What this shard had when it retired or yielded. It keeps those keys, but serves only those of `own`."""
     split_from: str = ""
     """The name of the shard that it has taken its slots over from."""
     restored_from: str = ""
@@ -304,7 +333,7 @@ class ShardRecord:
     def stage(self) -> ShardStage:
         """The stage of the shard that has written the record. A standby and a restored cluster only hold a copy."""
         if self.former is not None:
-            return ShardStage.RETIRED
+            return ShardStage.YIELDED if self.own.slots else ShardStage.RETIRED
         if self.released:
             return ShardStage.RELEASED
         if self.split is not None:
@@ -331,7 +360,8 @@ class ShardRecord:
             _require(self.split is None, "no keys are swept during a split")
             _require(own.slots != 0, "a shard without slots keeps its keys")
         if self.former is not None:
-            _require(own.slots == 0, "a retired shard has no slots")
+            _require(not own.slots & ~self.former.slots, "a retired or yielded shard gains no slots")
+            _require(self.split is None and not self.sweeping, "a retired or yielded shard keeps its keys")
             _require(self.former.slots != 0, "a retired shard remembers its slots")
 
     def to_json(self) -> dict[str, Any]:

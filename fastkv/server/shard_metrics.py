@@ -29,6 +29,6 @@ def collect(shards: ShardService) -> ShardStats:
         splitting=stage in (ShardStage.SPLITTING, ShardStage.RELEASED, ShardStage.SWEEPING),
         stalled=stage is ShardStage.RELEASED or bool(shards.duties.problem),
         has_outdated_users=bool(shards.users.differing),
-        conflicts=len(shards.conflicts.current) + (stage is ShardStage.RETIRED),
+        conflicts=len(shards.conflicts.current) + (stage in (ShardStage.RETIRED, ShardStage.YIELDED)),
         lost_messages=shards.topology.lost_messages,
     )

@@ -120,7 +120,7 @@ class NodeService:
         self.authenticator.on_revoked.append(encoded.drop_sink)
         self.diagnostics = reports.Diagnostics(config, node, self.peers)
         self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
-        self.shards = ShardService(config, node, encoded, self.commands, self.peers.spawn, connect, self._on_relayed)
+        self.shards = ShardService(config, node, encoded, self.commands, self.peers, connect, self._on_relayed)
         self.shards.on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
         self.backup_reports = BackupReports(directory)
         node.add_admin_handler("backup_claim", self.backup_reports.claim)
@@ -232,6 +232,10 @@ class NodeService:
             return
         if action not in UNAUDITED and (action, request.get("action")) != ("shard", "progress"):
             deliver = audited(caller, request, deliver)
+        if action == "site_rejoin":
+            rejoin = partial(self.sites.execute, caller, request, deliver)
+            self.peers.spawn(self.shards.site_users.before_rejoin(rejoin, deliver))
+            return
         if action in LOCAL_ACTIONS:
             self.sites.execute(caller, request, deliver)
             return

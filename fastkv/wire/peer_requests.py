@@ -18,11 +18,15 @@ _DIAGNOSE = 6
 _FLUSH_SCRIPTS = 7
 _FETCH_SCRIPT = 8
 _READ_PAGE = 9
+_HAS_ENTRY = 10
+_MERGE_USERS = 11
+_NOTE_CLAIM = 12
 SHA_BYTES = 40
 """The length of a script's name, which is its SHA-1 in hexadecimal."""
 _MAX_DIAGNOSE_BYTES = 800
 _FLUSH_REQUEST = struct.Struct("<QQ")
 _HISTORY_REQUEST = struct.Struct("<QQ")
+_ENTRY = struct.Struct("<QQ")
 _DATABASE = struct.Struct("<H")
 _HISTORY_PART = struct.Struct("<QQQ")
 _ITEM = struct.Struct("<IIB")
@@ -103,6 +107,25 @@ class ReadPage(NamedTuple):
     body: bytes
 
 
+class HasEntry(NamedTuple):
+    """Reply with OK if this committed entry is durable on the receiver, or else with KEY_NOT_FOUND."""
+
+    entry_index: int
+    epoch: int
+
+
+class MergeUsers(NamedTuple):
+    """The users and roles of a superseded node. Reply once the receiver, which leads, has committed their merge."""
+
+    document: bytes
+
+
+class NoteClaim(NamedTuple):
+    """The claim of a shard that was split off the sender's, as `wire.shards.encode_claim` returns it."""
+
+    claim: bytes
+
+
 PeerRequest = (
     UpdateCounts
     | SyncCounts
@@ -113,6 +136,9 @@ PeerRequest = (
     | FlushScripts
     | FetchScript
     | ReadPage
+    | HasEntry
+    | MergeUsers
+    | NoteClaim
 )
 
 
@@ -133,6 +159,12 @@ def encode_request(request_id: int, request: PeerRequest) -> bytes:
         return encode_frame(Opcode.PEER_REQUEST, 0, _FETCH_SCRIPT, request_id, request.name)
     if isinstance(request, ReadPage):
         return encode_frame(Opcode.PEER_REQUEST, 0, _READ_PAGE, request_id, _DATABASE.pack(request.db) + request.body)
+    if isinstance(request, HasEntry):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _HAS_ENTRY, request_id, _ENTRY.pack(*request))
+    if isinstance(request, MergeUsers):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _MERGE_USERS, request_id, request.document)
+    if isinstance(request, NoteClaim):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _NOTE_CLAIM, request_id, request.claim)
     if isinstance(request, Diagnose):
         return encode_frame(Opcode.PEER_REQUEST, 0, _DIAGNOSE, request_id, json.dumps(request).encode())
     items: Iterable[tuple[bytes, int, int]] = ()
@@ -159,6 +191,12 @@ def decode_request(kind: int, body: bytes) -> PeerRequest:
     if kind == _READ_PAGE and len(body) >= _DATABASE.size:
         (db,) = _DATABASE.unpack_from(body)
         return ReadPage(db, body[_DATABASE.size :])
+    if kind == _HAS_ENTRY and len(body) == _ENTRY.size:
+        return HasEntry(*_ENTRY.unpack(body))
+    if kind == _MERGE_USERS:
+        return MergeUsers(body)
+    if kind == _NOTE_CLAIM:
+        return NoteClaim(body)
     if kind == _DIAGNOSE:
         match json.loads(body) if len(body) <= _MAX_DIAGNOSE_BYTES else None:
             case [str(source), dict(arguments)]:

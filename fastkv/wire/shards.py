@@ -19,6 +19,10 @@ UNUSED = "its source has cancelled the split, or has chosen another standby; sto
 """How the problems of a standby end if waiting does not help."""
 RETRY = "nothing was done, so retry"
 """How a refusal ends if the record or the users have changed since the request was made."""
+TAKEOVER = "the takeover of its slots"
+"""The change that both a source and the command line wait for; see `describe_lacking`."""
+SITES_WAIT_S = 1.0
+"""How long a node waits for its other sites before it answers `Ask.LACKING_SITES`."""
 
 _ENTRIES = struct.Struct("<QQQqI")
 _MESSAGE = struct.Struct("<II")
@@ -39,6 +43,8 @@ class Ask(IntEnum):
     """See `wire.http`."""
     MISSED = 8
     """Messages for this shard were lost. A `u64` follows: how many nanoseconds ago the last one was."""
+    LACKING_SITES = 9
+    """The sites whose promotion would lose a change that is committed now; see `encode_sites`."""
 
 
 @dataclass(frozen=True)
@@ -70,6 +76,8 @@ class Description:
     """Whether the node's subscribers of moved shard channels have yet to reach their new shard."""
     protocol_version: int = 0
     """The cluster's protocol version. Release 0.5 does not report it."""
+    has_other_sites: bool = False
+    """Whether the cluster has sites that could be promoted, and answers `Ask.LACKING_SITES`."""
 
     @property
     def shards(self) -> list[Shard]:
@@ -119,6 +127,7 @@ class Description:
             conflicting=tuple(map(Shard.from_json, field(fields, "conflicting", list, []))),
             is_unsubscribing=field(fields, "is_unsubscribing", bool, False),
             protocol_version=field(fields, "protocol_version", int, 0),
+            has_other_sites=field(fields, "has_other_sites", bool, False),
         )
 
 
@@ -172,6 +181,24 @@ def decode_claim(body: bytes) -> tuple[str, Shard]:
     """Return the deployment and the shard. Raise ValueError if they are invalid."""
     fields = json.loads(body)
     return field(fields, "deployment", str), Shard.from_json(field(fields, "shard", dict))
+
+
+def encode_sites(sites: list[str]) -> bytes:
+    """Encode the response to `Ask.LACKING_SITES`."""
+    return json.dumps({"sites": sites}).encode()
+
+
+def decode_sites(body: bytes) -> list[str]:
+    """Return the names of the sites. Raise ValueError if the body is invalid."""
+    return [str(each) for each in field(json.loads(body), "sites", list)]
+
+
+def describe_lacking(shard: str, sites: list[str], change: str) -> str:
+    """Return why a change of the slots waits for some sites, and what to do."""
+    return (
+        f"site {', '.join(map(repr, sites))} of {shard!r} lacks {change}, so its promotion would undo that. Let a "
+        "majority of its nodes catch up, or remove the site's members"
+    )
 
 
 class Entries(NamedTuple):

@@ -14,6 +14,7 @@ from fastkv.model.shard_map import (
     ShardRecord,
     ShardStage,
     Split,
+    descendants,
     format_slots,
     parse_slots,
     resolve,
@@ -56,6 +57,11 @@ def test_the_newest_claim_wins():
     assert [(each.name, each.slots) for each in resolve(claims, taken=1)] == [("a", 2), ("d", 4), ("restored", 8)]
 
 
+def test_descendants_include_later_splits_but_no_restored_shard():
+    claims = [Shard("e", split_from="d"), Shard("d", split_from="a"), Shard("restored"), Shard("f", split_from="b")]
+    assert [each.name for each in descendants("a", [*claims, Shard("a", split_from="e")])] == ["e", "d"]
+
+
 def test_a_record_can_be_printed():
     assert repr(ShardRecord("", "", Shard("a", ALL_SLOTS), split=Split(ALL_SLOTS, 1))).count("0-16383") == 2
 
@@ -63,6 +69,7 @@ def test_a_record_can_be_printed():
 SERVING = ShardRecord("shop", "a", Shard("a", 0b011, 2), (Shard("b", 0b100, 5),))
 RELEASED = replace(SERVING, split=Split(0b100, 9, "disk"))
 RETIRED = replace(SERVING, own=Shard("a", 0, 2), former=SERVING.own)
+YIELDED = replace(RETIRED, own=Shard("a", 0b001, 2))
 VALID = {
     ShardStage.SERVING: SERVING,
     ShardStage.SPLITTING: replace(SERVING, split=Split(0b010, 9)),
@@ -70,6 +77,7 @@ VALID = {
     ShardStage.SWEEPING: replace(SERVING, sweeping=True),
     ShardStage.CANCELLED: replace(SERVING, own=Shard("d")),
     ShardStage.RETIRED: RETIRED,
+    ShardStage.YIELDED: YIELDED,
 }
 INVALID = {
     "a slot has at most one owner": replace(SERVING, others=(Shard("b", 0b100), Shard("c", 0b100))),
@@ -81,7 +89,8 @@ INVALID = {
     "leaves some slots": replace(SERVING, split=Split(0b011, 9)),
     "no keys are swept during a split": replace(RELEASED, sweeping=True),
     "without slots keeps its keys": replace(RETIRED, sweeping=True),
-    "a retired shard has no slots": replace(RETIRED, own=SERVING.own),
+    "gains no slots": replace(RETIRED, own=replace(SERVING.own, slots=0b1000)),
+    "yielded shard keeps its keys": replace(YIELDED, sweeping=True),
     "remembers its slots": replace(RETIRED, former=RETIRED.own),
 }
 

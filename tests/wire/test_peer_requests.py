@@ -10,6 +10,7 @@ COUNTS = [wire.SubscriberCount(b"news" * kind, 3 * kind, kind) for kind in rever
 UPDATE = wire.UpdateCounts(True, COUNTS)
 REQUESTS = [UPDATE, wire.SyncCounts(True), wire.DeliverMessages(), wire.ClientCommand(b"", [b"kill", b"id", b"7"])]
 REQUESTS += [wire.FetchScript(b"a" * 40), wire.ReadPage(300, b"the body of a SCAN")]
+REQUESTS += [wire.HasEntry(7, 1 << 40), wire.MergeUsers(b"{}"), wire.NoteClaim(b"{}")]
 
 
 def frame_of(request: wire.PeerRequest) -> tuple[int, bytes]:

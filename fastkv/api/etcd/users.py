@@ -17,6 +17,7 @@ from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked
 from fastkv.api.etcd.schema import pb
 from fastkv.kv.auth import ADMIN, ADMINISTRATOR, AuthDocument, Range, Role, User, describe_range
+from fastkv.wire.access import describe_unreached
 from fastkv.wire.client import CONCURRENT_CHANGE
 
 ROOT = "root"
@@ -83,6 +84,8 @@ async def _change(plan: Callable[[AuthDocument, Any], Change], requests: Request
         if not is_outdated or attempt == MAX_ATTEMPTS:
             admin.check(status, reply)
             await requests.repeat(requests.kv.confirm)      # so that this node enforces the change, if it can
+            if unreached := describe_unreached(reply):
+                raise CallError(Error(Code.UNKNOWN, f"fastkv: {unreached}"))      # clients retry UNAVAILABLE
             break
     _respond(requests, pb.HeaderResponse)
 

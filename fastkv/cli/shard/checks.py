@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from fastkv.cli.shard.clusters import Clusters
-from fastkv.cli.shard.waiting import NotYet
+from fastkv.cli.shard.waiting import NotYet, Unconfirmed
 from fastkv.errors import ChangeRefused, FastKVError, NotDone
 from fastkv.model.shard_map import Shard
-from fastkv.wire.shards import Description, NodeReport
+from fastkv.wire.shards import Description, NodeReport, describe_lacking
 
 MUST_BE_EQUAL = frozenset({
     "auth.enabled", "tls.cert", "tls.required", "tls.verify_clients", "shards.user", "limits.databases",
@@ -118,6 +118,12 @@ def _check_addresses(shards: Iterable[Shard], joining: Sequence[Shard], findings
                 findings.refusals.append(
                     f"{shard.name!r} and {owners[address]!r} both announce {address}; give each its own addresses"
                 )
+
+
+async def require_kept(clusters: Clusters, found: Description, change: str) -> None:
+    """Raise Unconfirmed unless the promotion of any site keeps a change that a cluster has described."""
+    if sites := await clusters.lacking_sites(found):
+        raise Unconfirmed(describe_lacking(found.cluster.name, sites, change))
 
 
 async def nodes_behind(

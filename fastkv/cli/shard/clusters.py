@@ -18,7 +18,7 @@ from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, De
 from fastkv.codec import Opcode, Status
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, ProtocolError, Unavailable, Unsupported, WrongCluster
 from fastkv.model.shard_map import Endpoints, Shard, resolve
-from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, encode_claim
+from fastkv.wire.shards import RETRY, Ask, Description, NodeReport, decode_sites, encode_claim
 
 SHARED_ADDRESS = "advertise an address for each node, or run this command on the nodes' network"
 _DESCRIBE = bytes([Ask.DESCRIPTION])
@@ -77,6 +77,15 @@ class Clusters:
                 )
         await self.locate(found.cluster)        # its members may have changed
         return found
+
+    async def lacking_sites(self, found: Description) -> list[str]:
+        """Return the sites whose promotion would undo what `describe` has returned."""
+        if not found.has_other_sites:
+            return []
+        answers = list((await self._ask_nodes(found.cluster, bytes([Ask.LACKING_SITES]), decode_sites)).values())
+        if not (lists := [each for each in answers if isinstance(each, list)]):
+            raise NotYet(f"no node of {found.cluster.name!r} has reported its sites: {answers[0]}")
+        return min(lists, key=len)      # a node may merely lack a link
 
     async def change(self, cluster: Shard, action: str, **fields: object) -> dict[str, Any]:
         """Send a request of `service.shards.changes`. Raise NotYet if it has met another change, such as a duty's."""

@@ -17,6 +17,7 @@ from fastkv.cli.shard.waiting import NotYet
 from fastkv.config import NodeConfig, load_config, load_file
 from fastkv.errors import FastKVError, NotDone, RestoreRefused
 from fastkv.model.shard_map import Endpoints, Shard, Split
+from fastkv.model.sites import DEFAULT_SITE
 from fastkv.offline.backup_files import read_trailer
 from fastkv.wire.shards import STANDBY, Description, NodeReport
 
@@ -45,8 +46,18 @@ class NewCluster:
         self.name = self._settings.name
         self.addresses = {node_id: str(node.raft) for node_id, node in self._settings.nodes.items()}
         self.endpoints = ",".join(self.addresses.values())
-        nodes = tuple(Endpoints(node_id, address, http="", redis="") for node_id, address in self.addresses.items())
+        nodes = tuple(
+            Endpoints(node_id, str(node.raft), http="", redis="", site=node.site or DEFAULT_SITE)
+            for node_id, node in self._settings.nodes.items()
+        )
         self._cluster = Shard(self.name, nodes=nodes)
+
+    def require_sites(self, source: Shard) -> None:
+        """Raise RestoreRefused unless the cluster has all sites of the shard that it is split off."""
+        if missing := self._cluster.missing_sites(source):
+            raise RestoreRefused(
+                f"shard {source.name!r} has site {missing[0]!r}, but {self._config} does not: add nodes there"
+            )
 
     async def replays(self, split: Split) -> bool:
         """Return whether all nodes already run as a standby of this split. The replay then verifies their state."""

@@ -7,11 +7,19 @@ from functools import partial
 from typing import Any
 
 from fastkv.cli.import_export.connections import resp_client
-from fastkv.cli.shard.checks import check_joining, check_login, nodes_behind
+from fastkv.cli.shard.checks import check_joining, check_login, nodes_behind, require_kept
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import Decisions, Displaced, Plan, Step, claim_of, is_serving, plan
 from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed, until_done
-from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, PermissionDenied, Unauthenticated, WrongType
+from fastkv.errors import (
+    ChangeRefused,
+    FastKVError,
+    NotDone,
+    OutcomeUnknown,
+    PermissionDenied,
+    Unauthenticated,
+    WrongType,
+)
 from fastkv.import_export.follow.target import STATE_KEY
 from fastkv.model.shard_map import ALL_SLOTS, Shard, format_slots, parse_slots, resolve
 from fastkv.wire.shards import ACTIVE, STANDBY, Description
@@ -39,6 +47,7 @@ async def initialize(
             report(f"{step.record.own.name} deletes its keys of slots {format_slots(step.lost_slots)}")
     shards = resolve(step.record.own for step in planned.steps)
     await until_done(partial(_confirm, clusters, shards), wait_s, report)
+    await until_done(partial(_confirm_sites, clusters, shards), wait_s, report)
     return shards
 
 
@@ -48,6 +57,7 @@ async def undo(clusters: Clusters, endpoints: str, wait_s: float, report: Report
     await until_done(partial(clusters.change, cluster, "undo"), wait_s, report)
     if (await clusters.describe(cluster)).record is not None:
         raise ChangeRefused(f"another command has made {cluster.name!r} a shard again")
+    await until_done(partial(_confirm_sites, clusters, [cluster]), wait_s, report)
     return cluster
 
 
@@ -68,15 +78,27 @@ async def _prepare(clusters: Clusters, listed: list[Shard], decisions: Decisions
         await _require_gone(clusters, displaced, found)
     serving = [each.cluster for each in found if is_serving(each)]
     joining = [step.found.cluster for step in planned.steps if not is_serving(step.found)]
-    warnings = []
+    warnings = _compare_sites(joining, [each.cluster for each in found], is_new=len(new) == len(found))
     if len(found) == 1:
-        warnings = await check_login(clusters, found[0].cluster)
+        warnings += await check_login(clusters, found[0].cluster)
     elif joining:       # after a disaster, a majority must be enough
-        warnings = await check_joining(clusters, joining, serving, needs_all_nodes=len(new) == len(joining))
+        warnings += await check_joining(clusters, joining, serving, needs_all_nodes=len(new) == len(joining))
     if planned.displaced and (old := [each.cluster.name for each in found if each.requires_auth is None]):
         names = ", ".join(each.shard.name for each in planned.displaced)
         warnings.append(f"shard {old[0]} is too old to stop a replaced shard that restarts: delete the data of {names}")
     return planned, warnings
+
+
+def _compare_sites(joining: list[Shard], listed: list[Shard], *, is_new: bool) -> list[str]:
+    """Refuse new shards with different sites. Otherwise return warnings: after a disaster, a site may be gone."""
+    texts = [
+        f"{cluster.name!r} has no node in site {site!r}, whose promotion would leave its slots without a shard"
+        for cluster in joining
+        for site in sorted({site for other in listed for site in cluster.missing_sites(other)})
+    ]
+    if texts and is_new:
+        raise ChangeRefused(f"{texts[0]}: add nodes there")
+    return texts
 
 
 async def _has_keys(clusters: Clusters, cluster: Shard) -> bool:
@@ -166,6 +188,15 @@ async def _commit(clusters: Clusters, step: Step, new: list[str]) -> None:
         raise ChangeRefused(f"another command has changed cluster {own.name!r} meanwhile")
     fields = {"record": step.record.to_json(), "if_version": found.version, "give_up": step.lost_slots != 0}
     await clusters.change(own, "init", new=new, **fields)
+
+
+async def _confirm_sites(clusters: Clusters, changed: list[Shard]) -> None:
+    """Raise Unconfirmed until the promotion of any site keeps the records of these clusters."""
+    for cluster in changed:
+        try:
+            await require_kept(clusters, await clusters.describe(cluster), "this change")
+        except NotDone as error:
+            raise Unconfirmed(f"the change is done, but the sites of {cluster.name!r} are unknown: {error}") from None
 
 
 async def _confirm(clusters: Clusters, shards: list[Shard]) -> None:

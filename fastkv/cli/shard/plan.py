@@ -227,7 +227,9 @@ def _check_overlap(one: Description, other: Description, claims: dict[str, Shard
         return
     both = f"{names[0]!r} and {names[1]!r} both have slots {format_slots(shared)}"
     if one.role == other.role == ACTIVE:
-        if decisions.prefer not in names:
+        # A yielded shard may have keys of several newer ones, and only one of them can be named.
+        has_yielded = ShardStage.YIELDED in (one.state, other.state) and not one.cluster.slots & other.cluster.slots
+        if decisions.prefer not in names and not (has_yielded and decisions.prefer):
             raise ChangeRefused(
                 f"{both}, and each may have writes that the other lacks. Back up both, and pass --prefer with the one "
                 "whose keys to keep; `fastkv shard status` has the commands"

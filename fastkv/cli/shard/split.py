@@ -3,13 +3,13 @@
 import asyncio
 import time
 
-from fastkv.cli.shard.checks import check_joining, nodes_behind
+from fastkv.cli.shard.checks import check_joining, nodes_behind, require_kept
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import is_serving
 from fastkv.cli.shard.waiting import POLL_S, NotYet, Report, Unconfirmed
 from fastkv.errors import ChangeRefused, NotDone, WrongCluster
 from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, format_slots
-from fastkv.wire.shards import STANDBY, START_AGAIN, UNUSED, Description
+from fastkv.wire.shards import STANDBY, START_AGAIN, TAKEOVER, UNUSED, Description
 
 CHECK_VALID_S = 5.0
 """How long the release relies on a check of the standby's nodes."""
@@ -103,9 +103,11 @@ class Finish:
             try:
                 split = (await self._clusters.describe(source)).split
             except NotDone:
+                await require_kept(self._clusters, found, TAKEOVER)
                 self._warn(f"shard {source.name!r} is unreachable, and ends the split when it returns")
             else:
                 if split is not None and split.standby in found.disks:
+                    await require_kept(self._clusters, found, TAKEOVER)     # the source waits for the same
                     raise Unconfirmed(f"{found.cluster.name!r} serves its slots, but {source.name!r} has not seen that")
         await self._await_others(found.cluster, record)
 

@@ -80,6 +80,8 @@ def run(
         if existing := next((shard for shard in source.shards if shard.name == new.name), None):
             _require_same_split(existing, new.addresses.values(), source, slots)
         else:
+            if source.split is None:        # later, the standby may have gained members
+                new.require_sites(source.cluster)
             begun = asyncio.run(wait(partial(steps.begin, clusters, source.cluster, slots)))
             report(f"splitting slots {format_slots(begun.slots)} off shard {source.cluster.name}")
             if not asyncio.run(new.replays(begun)):

@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Any
 
@@ -11,7 +11,7 @@ from fastkv.cli.shard.clusters import Clusters, is_same_cluster
 from fastkv.cli.shard.plan import claim_of, is_serving
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError, PermissionDenied
-from fastkv.model.shard_map import Shard, ShardStage, format_slots, resolve
+from fastkv.model.shard_map import Shard, ShardStage, descendants, format_slots, resolve
 from fastkv.wire.shards import STANDBY, Description
 
 ADVICE: dict[str, str] = {
@@ -28,8 +28,15 @@ ADVICE: dict[str, str] = {
     ShardStage.RESTORED: "was restored. Forward: `fastkv shard init` with all shards. Back: stop its nodes",
     ShardStage.RETIRED: "was replaced. It keeps the keys of slots {claimed}, which may have writes that no other shard "
     "has",
+    ShardStage.YIELDED: "had gone back to before a split, and has stopped serving {yielded}. It keeps its older keys "
+    "of these slots, which may have writes that no other shard has",
     "unreachable": "does not serve its slots. Start a majority of its nodes, or restore it and run `fastkv shard init`",
 }
+TAKEN_OVER = (
+    "has released slots that {standby} serves. It keeps their old keys until all sites of {standby} have the takeover. "
+    "That ends by itself once they have caught up, or were removed"
+)
+"""Replaces the advice for a released shard, which has no way back then."""
 
 
 @dataclass
@@ -69,7 +76,26 @@ async def survey(clusters: Clusters, endpoints: str) -> list[Row]:
         if row.state == ShardStage.RETIRED:
             commands = _advise_preferring(clusters, row, rows)
             row.advice += f". If those are not needed, stop its nodes. To serve them, {commands}"
+        elif row.state == ShardStage.YIELDED:
+            row.advice += _advise_yielded(clusters, row, rows)
+        elif row.state == ShardStage.RELEASED and (standby := _find_successor(row, rows)):
+            row.advice = TAKEN_OVER.format(standby=standby.shard.name)
     return rows
+
+
+def _find_successor(source: Row, rows: list[Row]) -> Row | None:
+    """Return a running shard that serves slots whose keys another shard still keeps."""
+    record = source.found.record if source.found else None
+    assert record is not None
+    kept = record.claim.slots & ~record.own.slots | record.released
+    return next((row for row in rows if row.found and is_serving(row.found) and row.shard.slots & kept), None)
+
+
+def _advise_yielded(clusters: Clusters, source: Row, rows: list[Row]) -> str:
+    newer = _find_successor(source, rows)
+    if newer is None or any(row.found is None for row in rows):
+        return ". Once all shards are reachable, this status has the commands that save and delete them"
+    return f". To keep the newer keys of {newer.shard.name}, {_advise_preferring(clusters, newer, rows)}"
 
 
 def _unlisted(clusters: list[Shard], listed: list[Shard]) -> list[Shard]:
@@ -91,6 +117,7 @@ async def _describe(clusters: Clusters, shard: Shard) -> Row:
         if (record := found.record) is not None:
             moving = format_slots(record.split.slots) if record.split else ""
             words |= {"source": record.own.name, "moving": moving, "claimed": record.claim.slots_text}
+            words["yielded"] = format_slots(record.claim.slots & ~record.own.slots)
         with suppress(PermissionDenied):        # the rest needs no permission
             async with await clusters.client(shard) as kv:
                 row.fields["live_bytes"] = (await kv.admin({"do": "quotas"}))["cluster"]["live_bytes"]
@@ -116,13 +143,24 @@ async def _explain_conflicts(clusters: Clusters, rows: list[Row]) -> None:
             continue
         original, copy = sorted(pair, key=_restored_last)
         text = f"{original.shard.name} and {copy.shard.name} both serve slots {format_slots(shared)}"
-        if copy.found is not None and copy.found.record is not None and copy.found.record.restored_from:
+        if _was_split_off(copy, original, rows):
+            original, copy = copy, original
+        if _was_split_off(original, copy, rows):
+            text += f"; {copy.shard.name} has gone back to before the split that made {original.shard.name}"
+        elif copy.found is not None and copy.found.record is not None and copy.found.record.restored_from:
             text += f"; {copy.shard.name} was restored from a backup of {copy.found.record.restored_from}"
         commands = _advise_preferring(clusters, original, rows)
         advice = f"Stop the clients. To keep the keys of {original.shard.name}, {commands}"
         for row in pair:
             row.problems.append(text)
             row.advice, row.has_conflict = f"shares slots with another shard. {advice}", True
+
+
+def _was_split_off(row: Row, source: Row, rows: list[Row]) -> bool:
+    """Return whether a shard descends from another. Its keys are then the newer ones."""
+    records = {each.shard: each.found.record for each in rows if each.found and each.found.record}
+    claims = [replace(shard, split_from=record.split_from) for shard, record in records.items()]
+    return any(each.name == row.shard.name for each in descendants(source.shard.name, claims))
 
 
 def _restored_last(row: Row) -> tuple[bool, int]:
@@ -139,7 +177,7 @@ def _advise_preferring(clusters: Clusters, winner: Row, rows: list[Row]) -> str:
         if row is winner or not row.shard.slots:
             continue
         name = row.shard.name
-        if row.shard.slots & slots:
+        if (claim_of(row.found) if row.found else row.shard).slots & slots:
             steps.append(f"run `fastkv snapshot save {name}.fkvbackup --endpoints {clusters.endpoints_of(row.shard)}`")
         if row.shard.slots & ~slots:
             listed.append(row)

@@ -8,7 +8,7 @@ from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.shards.slots import Slots
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
-from fastkv.kv.auth_history import Stamp, has_history, record_change
+from fastkv.kv.auth_history import SITES, Stamp, deployment_of, has_history, record_change
 from fastkv.kv.state_machine import StateMachine
 from fastkv.model.capabilities import EXTENDED_USERS_MIN_VERSION, Capabilities, capabilities_of
 from fastkv.node.requests.auth_guard import AuthGuard
@@ -59,7 +59,7 @@ class AuthChanges:
         self._waiting: list[_PendingChange] = []
         self._deferred: list[_DeferredChange] = []
         self._writer = ""
-        """Identifies this process in the history of shards. It is random, so that a restore never repeats it."""
+        """Identifies this process in the history of changes. It is random, so that a restore never repeats it."""
 
     @property
     def busy(self) -> bool:
@@ -100,8 +100,8 @@ class AuthChanges:
             )
             deliver(Status.CHANGE_REFUSED, {"error": problem})
             return
-        if slots is not None and self._keeps_history(slots):
-            document = record_change(rules.document, document, slots.record.deployment, self._stamp(request))
+        if deployment := self._history_to_keep(slots):
+            document = record_change(rules.document, document, deployment, self._stamp(request))
         builder = BatchBuilder()
         builder.append(Kind.ENTRY_RULES, rules.version.to_bytes(8, "little") + document)
         try:
@@ -149,10 +149,14 @@ class AuthChanges:
     def _has_history(self, slots: Slots) -> bool:
         return has_history(self._machine.table.auth.document, slots.record.deployment)
 
-    def _keeps_history(self, slots: Slots) -> bool:
-        """Return whether to record a change. A restored shard begins no history, which would make old users newer."""
+    def _history_to_keep(self, slots: Slots | None) -> str:
+        """Return the deployment in whose history to record a change; empty if nothing will be merged."""
+        if slots is None:
+            is_merged = self._raft.membership.has_sites and self._in_log.site_copies
+            return (deployment_of(self._machine.table.auth.document) or SITES) if is_merged else ""
+        # A restored shard begins no history, which would make old users newer.
         may_begin = self._in_log.user_history and not slots.is_restored
-        return may_begin or self._has_history(slots)
+        return slots.record.deployment if may_begin or self._has_history(slots) else ""
 
     def _stamp(self, request: Mapping[str, Any]) -> Stamp:
         """Return the stamp of a change. The node that has received it supplies `time_ms`, unless it is older."""

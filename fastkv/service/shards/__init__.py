@@ -8,6 +8,7 @@
 * `standby`: replays the source's log, and takes the slots over
 * `duties`: what the leader does without a request; `sweep`: deletes the keys of other shards
 * `users`: merges the users of the other shards; `conflicts`: notices slots with two owners
+* `site_users`: merges the users of a superseded site in the same way, also without shards
 * `node_report`: what a node proves about itself before its cluster gets slots
 
 Only a `Link` does I/O, so the simulator runs all of this.

@@ -38,11 +38,12 @@ from fastkv.model.shard_map import (
     upper_half,
 )
 from fastkv.service.shards.local import LocalShard, stage_of
-from fastkv.service.shards.remote import Connect
+from fastkv.service.shards.remote import Connect, lacking_sites
 from fastkv.service.shards.standby import cancelled
 from fastkv.service.shards.topology import Topology
 from fastkv.service.shards.users import SharedUsers
-from fastkv.wire.shards import ACTIVE, RETRY, STANDBY, Ask, Description
+from fastkv.service.site_copies import SiteCopies
+from fastkv.wire.shards import ACTIVE, RETRY, SITES_WAIT_S, STANDBY, Ask, Description, describe_lacking
 
 Request = Mapping[str, Any]
 
@@ -56,7 +57,10 @@ def roll_back_release(record: ShardRecord) -> ShardRecord:
 class Changes:
     """Validates and commits changes. The methods raise FastKVError, or ValueError for an invalid request."""
 
-    def __init__(self, local: LocalShard, topology: Topology, users: SharedUsers, connect: Connect) -> None:
+    def __init__(
+        self, local: LocalShard, topology: Topology, users: SharedUsers, sites: SiteCopies, connect: Connect
+    ) -> None:
+        self._sites = sites
         self._local = local
         self._topology = topology
         self._users = users
@@ -127,7 +131,7 @@ class Changes:
             others=record.others,
             retired=record.retired,
             former=None,
-            sweeping=has_lost or stage in (ShardStage.SWEEPING, ShardStage.RETIRED),
+            sweeping=has_lost or stage in (ShardStage.SWEEPING, ShardStage.RETIRED, ShardStage.YIELDED),
         )
 
     def _check_shardable(self, record: ShardRecord) -> None:
@@ -157,6 +161,8 @@ class Changes:
             raise self._refusal(f"has slots {record.own.slots_text or 'none'}; a split must move some but not all")
         if record.stage is ShardStage.SWEEPING:
             raise self._refusal("is still deleting the keys of its last split; see `fastkv shard status`")
+        if record.stage is ShardStage.YIELDED:
+            raise self._refusal("still has keys of another shard's slots; see `fastkv shard status`")
         if len(self._topology.others) + 1 >= MAX_SHARDS:
             raise self._refusal(f"is one of {MAX_SHARDS} shards, which is the limit; use larger machines")
         return replace(record, own=self._local.describe()[0], split=Split(moving, self._local.node.applied_index))
@@ -168,6 +174,7 @@ class Changes:
         try:
             with closing(self._connect("", addresses)) as link:
                 found = Description.decode(await link.request(Ask.CURRENT_DESCRIPTION))
+                lacking = await lacking_sites(link, found)
         except FastKVError as error:
             raise Unavailable(f"shard {self._local.name!r} cannot reach the standby: {error}") from None
         if split.standby in found.disks:
@@ -181,10 +188,19 @@ class Changes:
             raise self._refusal(f"has no standby {name!r}; restore one with --standby from a backup of this split")
         if name == record.own.name or name in self._topology.remotes:
             raise self._refusal(f"already knows a shard {name!r}; give the standby another cluster.name")
+        await self._check_sites(found.cluster, lacking)
         own = replace(record.own, slots=record.own.slots & ~split.slots, epoch=record.own.epoch + 1)
         standby = replace(found.cluster, slots=split.slots, epoch=own.epoch, disk=found.disks[0])
         others = resolve([standby, *self._topology.others])
         return replace(record, own=own, others=tuple(others), split=replace(split, standby=standby.disk))
+
+    async def _check_sites(self, standby: Shard, lacking: list[str]) -> None:
+        """Refuse a release that would wait for a site, or after which a promotion would lack the new shard."""
+        if missing := standby.missing_sites(self._local.describe()[0]):
+            raise self._refusal(f"has site {missing[0]!r}, but its standby {standby.name!r} does not: add nodes there")
+        name = standby.name if lacking else self._local.name
+        if sites := lacking or await self._sites.lacking(SITES_WAIT_S):
+            raise ChangeRefused(f"{describe_lacking(name, sites, 'the split')}; {RETRY}")
 
     def _cancel(self, record: ShardRecord, request: Request) -> ShardRecord:
         if record.stage is not ShardStage.RELEASED:

@@ -1,7 +1,10 @@
-"""Notices clusters that claim the same slots, which only an operator's mistake causes.
+"""Notices clusters that claim the same slots, after an operator's mistake or a loss of data.
 
 A node learns claims from its own record, from its polls, and from the polls of other shards. So a shard that
 `fastkv shard init` has left out is noticed although no record lists it.
+
+Only the leader can give up slots, and it may not be the node that a shard polls. So the other nodes pass on the claims
+that may show that their shard has gone back to before a split.
 """
 
 import asyncio
@@ -10,11 +13,14 @@ import time
 from itertools import combinations
 from typing import NamedTuple
 
+from fastkv._core.codes import Status
 from fastkv.model.shard_map import Shard, format_slots
+from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.topology import CALLER_TTL_S, Topology
-from fastkv.wire.shards import ACTIVE
+from fastkv.wire.peer_requests import NoteClaim, PeerReply
+from fastkv.wire.shards import ACTIVE, encode_claim
 
 log = logging.getLogger(__name__)
 
@@ -36,8 +42,9 @@ class Conflict(NamedTuple):
 class Conflicts:
     """The conflicts that this node knows."""
 
-    def __init__(self, local: LocalShard, topology: Topology) -> None:
-        self._local, self._topology = local, topology
+    def __init__(self, local: LocalShard, topology: Topology, peers: PeerRequests) -> None:
+        self._local, self._topology, self._peers = local, topology, peers
+        peers.handlers[NoteClaim] = self._note_claim
         self._since: dict[tuple[str, str], float] = {}
         self.current: list[Conflict] = []
         self.witnessed: tuple[Shard, ...] = ()
@@ -47,7 +54,23 @@ class Conflicts:
         """Compare the claims, until cancelled."""
         while True:
             self._update(time.monotonic())
+            await self._tell_leader()
             await asyncio.sleep(POLL_S)
+
+    async def _tell_leader(self) -> None:
+        """Send the leader the claims that it may lack. A superseded node cannot tell which splits the leader knows."""
+        node, topology = self._local.node, self._topology
+        if (slots := self._local.slots) is not None and self._peers.capabilities_of(node.leader).site_copies:
+            claims = topology.descendants if node.sites.is_superseded else topology.successors
+            requests = [NoteClaim(encode_claim(slots.record.deployment, each)) for each in claims]
+            await asyncio.gather(*(self._peers.ask(node.leader, each) for each in requests))
+
+    async def _note_claim(self, peer: str, request: NoteClaim) -> PeerReply:
+        try:
+            self._topology.note_caller(request.claim)
+        except ValueError as error:
+            return PeerReply(Status.INVALID_REQUEST, str(error).encode())
+        return PeerReply()
 
     def _update(self, now: float) -> None:
         first_hand = self._first_hand_claims()

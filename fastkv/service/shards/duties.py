@@ -5,15 +5,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from fastkv._core.state.shards.slots import Slots
-from fastkv.errors import FastKVError
-from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, missing_slots
+from fastkv.errors import FastKVError, Unavailable
+from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, format_slots, missing_slots, resolve
 from fastkv.service.shards.changes import roll_back_release
 from fastkv.service.shards.local import LocalShard, stage_of
-from fastkv.service.shards.remote import POLL_S
+from fastkv.service.shards.remote import POLL_S, Link, lacking_sites
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
-from fastkv.wire.shards import ACTIVE
+from fastkv.wire.shards import ACTIVE, TAKEOVER, Ask, Description, describe_lacking
 
 log = logging.getLogger(__name__)
 
@@ -76,6 +76,8 @@ class Duties:
             await self._retire(slots)
         elif stage is ShardStage.RELEASED:
             return await self._settle_release(slots)
+        elif self._local.node.capabilities.site_copies and (successors := self._topology.successors):
+            await self._yield(slots, successors)
         elif stage is ShardStage.SWEEPING:
             await self._sweep.step(slots)
         elif (updated := self._with_news(record)) != record:
@@ -95,8 +97,18 @@ class Duties:
         """Stop serving, and keep the keys: they may be the only copy of some writes."""
         record = slots.record
         own = replace(record.own, slots=0)
-        await self._local.replace(slots, replace(record, own=own, former=record.own, split=None, sweeping=False))
+        await self._local.replace(slots, replace(record, own=own, former=record.claim, split=None, sweeping=False))
         log.error("shard %s was replaced, and has stopped serving; run `fastkv shard status`", own.name)
+
+    async def _yield(self, slots: Slots, successors: list[Shard]) -> None:
+        """Stop serving the slots that were split off, and keep their keys: clients may have written to them since."""
+        record = slots.record
+        own = replace(record.own, slots=record.own.slots & missing_slots(successors))
+        others = tuple(resolve([*successors, *self._topology.others], own.slots))
+        yielded = replace(record, own=own, others=others, former=record.claim, split=None, sweeping=False)
+        await self._local.replace(slots, yielded)
+        moved = format_slots(record.own.slots & ~own.slots)
+        log.error("shard %s has lost a split, and has stopped serving %s; run `fastkv shard status`", own.name, moved)
 
     def _with_news(self, record: ShardRecord) -> ShardRecord:
         """Return the record with the other shards and the members as they are now, for restarts and for a standby."""
@@ -111,12 +123,23 @@ class Duties:
         return record
 
     async def _settle_release(self, slots: Slots) -> bool:
-        """End the split once the standby has taken the slots over, or has committed that it never will."""
+        """End the split once all sites of the standby have its takeover, or it has committed that none will come."""
         record = slots.record
         assert record.split is not None
-        for found in [remote.description for remote in self._topology.remotes.values()]:
+        for remote in list(self._topology.remotes.values()):
+            found = remote.description
             if found is not None and found.role == ACTIVE and record.split.standby in found.disks:
+                if found.cluster.slots and len(found.cluster.sites) > 1:
+                    await self._require_kept(remote.link)
                 ended = replace(record, split=None, sweeping=True)
                 await self._local.replace(slots, ended if found.cluster.slots else roll_back_release(record))
                 return True
         return False
+
+    async def _require_kept(self, standby: Link) -> None:
+        """Raise unless a promotion keeps the takeover. Otherwise the sweep could delete the only copy of the keys."""
+        found = Description.decode(await standby.request(Ask.CURRENT_DESCRIPTION))
+        if not found.cluster.slots:
+            raise Unavailable(f"a promotion has undone the takeover by {found.cluster.name!r}")
+        if sites := await lacking_sites(standby, found):
+            raise Unavailable(describe_lacking(found.cluster.name, sites, TAKEOVER))

@@ -80,13 +80,18 @@ class LocalShard:
         """A digest of the users and roles."""
         return xxh3_64_hexdigest(self.table.auth.document)
 
+    @property
+    def claim(self) -> Shard:
+        """The slots that this cluster serves, as the other shards should know them."""
+        if (slots := self.slots) is None or self.role != ACTIVE:
+            return Shard(self.name)
+        return replace(slots.record.own, split_from=slots.record.split_from)
+
     def describe(self) -> tuple[Shard, list[str]]:
         """Return this cluster with its current nodes, and the IDs of those that are offline."""
         nodes = self.list_nodes()
-        slots = self.slots
-        own = slots.record.own if slots is not None and self.role == ACTIVE else Shard(self.name)
         offline = [node.node_id for node, is_online in nodes.items() if not is_online]
-        return replace(own, nodes=tuple(nodes)), offline
+        return replace(self.claim, nodes=tuple(nodes)), offline
 
     async def replace(self, old: Slots | None, record: ShardRecord | None) -> None:
         """Replace the record, unless it is no longer `old`. An invalid one is refused, and the node keeps running."""

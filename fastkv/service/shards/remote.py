@@ -8,7 +8,7 @@ from typing import Protocol
 
 from fastkv._core.codes import Status
 from fastkv.errors import FastKVError, Unavailable, WrongCluster
-from fastkv.wire.shards import RESTORED, Ask, Description
+from fastkv.wire.shards import RESTORED, SITES_WAIT_S, Ask, Description, decode_sites
 
 POLL_S = 0.5
 TIMEOUT_S = 2.0
@@ -34,6 +34,13 @@ class Link(Protocol):
 
 Connect = Callable[[str, list[str]], Link]
 """Returns a link to the cluster with this name, or with any if the name is empty, and these addresses."""
+
+
+async def lacking_sites(link: Link, found: Description) -> list[str]:
+    """Return the sites whose promotion would undo what a cluster has described. Raise FastKVError or ValueError."""
+    if not found.has_other_sites:
+        return []
+    return decode_sites(await link.request(Ask.LACKING_SITES, timeout_s=SITES_WAIT_S + TIMEOUT_S))
 
 
 class RemoteShard:

@@ -1,4 +1,4 @@
-"""`ShardService`: a node's part in a sharded deployment. In an ordinary cluster, it runs nothing."""
+"""`ShardService`: a node's part in a sharded deployment. An ordinary cluster uses only `change_users`, for sites."""
 
 import asyncio
 import time
@@ -18,6 +18,7 @@ from fastkv.node import Node
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
 from fastkv.service.encoded import EncodedService
+from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import Caller
 from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.shards.announcer import Announcer
@@ -27,17 +28,29 @@ from fastkv.service.shards.duties import Duties
 from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.node_report import NodeReporter
 from fastkv.service.shards.remote import Connect
+from fastkv.service.shards.site_users import SiteUsers
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
-from fastkv.service.shards.topology import Spawn, Topology
+from fastkv.service.shards.topology import Topology
 from fastkv.service.shards.users import SharedUsers
-from fastkv.wire.shards import ACTIVE, START_AGAIN, Ask, Description, decode_claim, decode_messages
+from fastkv.service.site_copies import SiteCopies
+from fastkv.wire.shards import (
+    ACTIVE,
+    SITES_WAIT_S,
+    START_AGAIN,
+    Ask,
+    Description,
+    decode_claim,
+    decode_messages,
+    encode_sites,
+)
 
 DESCRIPTION_AGE_S = 0.25
 """Polls share a description for this long, so that their cost does not grow with the number of shards."""
 USERS_WAIT_SHARE = 0.8
-"""The part of the request timeout for which a change of users waits for the other shards."""
+"""The part of the request timeout for which a change of users waits for the other shards and sites."""
 RETIRED = "this shard was replaced, and serves no slots. It keeps its keys; see `fastkv shard status`"
+YIELDED = "this shard has lost a split, and keeps keys of slots that it does not serve; see `fastkv shard status`"
 
 Deliver = Callable[[int, bytes], None]
 Submit = Callable[[dict[str, Any], AdminCallback], None]
@@ -51,13 +64,13 @@ class ShardService:
     """Answers the requests of other shards and of operators, and tells the APIs where a slot is."""
 
     def __init__(
-        self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, spawn: Spawn,
+        self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, peers: PeerRequests,
         connect: Connect, on_relayed: Callable[[bytes, bytes], None],
     ) -> None:  # fmt: skip
         self._config = config
         self._node = node
         self._encoded = encoded
-        self._spawn = spawn
+        self._spawn = spawn = peers.spawn
         self._on_relayed = on_relayed
         self.on_missed: Callable[[int], None] = lambda age_ns: None
         """Called when another shard reports that it has lost messages for this one."""
@@ -65,10 +78,12 @@ class ShardService:
         queue_bytes = MemoryBudget.of(config.limits.memory_bytes).share(128)
         self.topology = topology = Topology(local, connect, spawn, queue_bytes)
         self.users = SharedUsers(local, topology, connect, encoded.confirm)
-        self.conflicts = Conflicts(local, topology)
+        self._sites = SiteCopies(node, peers)
+        self.site_users = SiteUsers(local, self.users, peers)
+        self.conflicts = Conflicts(local, topology, peers)
         self.announcer = Announcer(config.node_id, self.describe, topology, connect)
         self._reporter = NodeReporter(config, node, connect)
-        self._changes = Changes(local, topology, self.users, connect)
+        self._changes = Changes(local, topology, self.users, self._sites, connect)
         self._standby = Standby(local, topology, connect)
         self.duties = Duties(local, topology, self._standby, Sweep(local, commands))
         self._task: asyncio.Task[None] | None = None
@@ -101,6 +116,7 @@ class ShardService:
         """Stop the background work."""
         self.on_change.clear()
         self.topology.stop()
+        self.site_users.stop()
         if self._task is not None:
             self._task.cancel()
 
@@ -156,6 +172,7 @@ class ShardService:
             conflicting=self.conflicts.witnessed,
             is_unsubscribing=local.is_unsubscribing,
             protocol_version=self._node.versions.cluster,
+            has_other_sites=bool(self._sites.sites),
         )
 
     def summarize(self) -> list[dict[str, Any]]:
@@ -188,6 +205,7 @@ class ShardService:
         stalled = self.duties.problem
         return [
             RETIRED if stage is ShardStage.RETIRED else "",
+            YIELDED if stage is ShardStage.YIELDED else "",
             *map(str, self.conflicts.current),
             *(f"shard {name} is unreachable: {each.problem}" for name, each in remotes if each.problem),
             *(f"shard {name} admits anonymous clients: set auth.enabled on it" for name in self.users.unprotected),
@@ -198,22 +216,20 @@ class ShardService:
     # -- requests ------------------------------------------------------------------------------------------------------
 
     def change_users(self, request: Request, submit: Submit, deliver: AdminCallback) -> None:
-        """Submit a change of users or roles. On a shard, the response names in `unreached` the others that lack it."""
+        """Submit a change of users or roles. The response names the shards and sites that lack it (`wire.access`)."""
         slots = self.local.slots
-        if slots is None:
-            submit(dict(request), deliver)
-            return
-        is_first = slots.record.first == self.local.name
-        if not (self._node.guard.auth_required or is_first or slots.is_restored):
+        is_first = slots is None or slots.record.first == self.local.name
+        if slots is not None and not (self._node.guard.auth_required or is_first or slots.is_restored):
             # One node without auth.enabled must not let anonymous clients create users on all shards.
             deliver(Status.MOVED, {"error": NOT_FIRST_SHARD.format(slots.record.first)})
             return
 
         def changed(status: int, response: dict[str, Any]) -> None:
-            if status == Status.OK and self.topology.remotes:
+            is_restored = status == Status.OK and slots is not None and slots.is_restored
+            if slots is not None and is_restored and any("remove" in each for each in changes_of(request)):
+                response = response | {"unreached": [each.name for each in slots.record.others]}
+            if status == Status.OK and (self.topology.remotes or self._sites.sites):
                 self._spawn(self._confirm_users(response, deliver))
-            elif status == Status.OK and slots.is_restored and any("remove" in each for each in changes_of(request)):
-                deliver(status, response | {"unreached": [each.name for each in slots.record.others]})
             else:
                 deliver(status, response)
 
@@ -226,11 +242,14 @@ class ShardService:
         submit({**request, **known}, changed)
 
     async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:
-        unreached = list(self.topology.remotes)
+        shards, sites = list(self.topology.remotes), self._sites.sites
+        has_shards, has_sites = bool(shards), bool(sites)
+        timeout_s = USERS_WAIT_SHARE * self._config.limits.request_timeout_ms / 1000
         try:
-            unreached = await self.users.unreached(USERS_WAIT_SHARE * self._config.limits.request_timeout_ms / 1000)
+            shards, sites = await self.users.unreached(self._sites, timeout_s)
         finally:
-            deliver(Status.OK, response | {"unreached": unreached})
+            response = response | ({"unreached": shards} if has_shards else {})
+            deliver(Status.OK, response | ({"unreached_sites": sites} if has_sites else {}))
             self._node.ingress.request_wake()
 
     async def _execute(self, request: Request, deliver: AdminCallback) -> None:
@@ -254,6 +273,9 @@ class ShardService:
         ask = body[0] if body else 0
 
         def confirmed(status: int, flags: int = 0, revision: int = 0, text: bytes = b"") -> None:
+            if ask == Ask.LACKING_SITES and not status:
+                self._spawn(self._report_sites(deliver))
+                return
             try:
                 answer = (status, text) if status else self._answer(caller, Ask(ask), body[1:])
             except ValueError as error:
@@ -262,7 +284,7 @@ class ShardService:
 
         if ask == Ask.NODE:
             self._spawn(self._report_node(caller, body[1:], deliver))
-        elif ask in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES):
+        elif ask in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES, Ask.LACKING_SITES):
             self._encoded.confirm(confirmed)
         else:
             confirmed(Status.OK)
@@ -276,6 +298,10 @@ class ShardService:
                 deliver(Status.OK, (await self._reporter.report(decode_claim(body)[1] if body else None)).encode())
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, f"invalid SHARD request: {error}".encode())
+        self._node.ingress.request_wake()
+
+    async def _report_sites(self, deliver: Deliver) -> None:
+        deliver(Status.OK, encode_sites(await self._sites.lacking(SITES_WAIT_S)))
         self._node.ingress.request_wake()
 
     def _cached_description(self, *, refresh: bool) -> bytes:

@@ -2,6 +2,7 @@
 
 A step fetches entries, commits copies of them, and compares the state hashes if that has reached the source's state.
 The replay stops at the release. Taking over and cancelling both replace that record, so only one of them happens.
+The takeover waits until all sites of the source have the release, so that no promotion gives it the slots again.
 """
 
 import asyncio
@@ -12,12 +13,12 @@ from typing import Any
 
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.shards.slots import Slots
-from fastkv.errors import ChangeRefused
-from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, resolve
+from fastkv.errors import ChangeRefused, Unavailable
+from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, resolve
 from fastkv.service.shards.local import LocalShard
-from fastkv.service.shards.remote import Connect, Link
+from fastkv.service.shards.remote import Connect, Link, lacking_sites
 from fastkv.service.shards.topology import Topology
-from fastkv.wire.shards import START_AGAIN, UNUSED, Ask, Description, Entries
+from fastkv.wire.shards import START_AGAIN, UNUSED, Ask, Description, Entries, describe_lacking
 
 log = logging.getLogger(__name__)
 
@@ -68,6 +69,8 @@ class Standby:
         link.addresses = list(dict.fromkeys([*self.source_addresses, *self._topology.addresses_of(source.name)]))
         began_at = time.monotonic()
         position = self._local.table.shard.position
+        if is_released:
+            await self._require_kept(link, slots.record.split)
         request = (0 if is_released else position + 1).to_bytes(8, "little")
         entries = Entries.decode(await link.request(Ask.ENTRIES, request, FETCH_TIMEOUT_S))
         if is_released:
@@ -85,6 +88,14 @@ class Standby:
                 self._diverged_at = entries.applied_index
         if self._local.slots is slots:
             await asyncio.sleep(began_at + MIN_STEP_S - time.monotonic())
+
+    async def _require_kept(self, link: Link, split: Split) -> None:
+        """Raise unless the source has the release, and a promotion of any of its sites keeps it."""
+        source = Description.decode(await link.request(Ask.CURRENT_DESCRIPTION))
+        if source.split != split:
+            raise ChangeRefused(UNUSED)
+        if sites := await lacking_sites(link, source):
+            raise Unavailable(describe_lacking(source.cluster.name, sites, "the release of the slots"))
 
     async def _take_over(self, slots: Slots, source: Description, entries: Entries) -> None:
         record = slots.record

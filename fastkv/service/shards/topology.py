@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from fastkv.model.shard_map import MAX_SHARDS, Shard, resolve
+from fastkv.model.shard_map import MAX_SHARDS, Shard, descendants, resolve
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S, Connect, RemoteShard
 from fastkv.wire.shards import ACTIVE, Description, decode_claim, encode_claim, encode_message
@@ -52,7 +52,7 @@ class Topology:
         # A source's claim after a release would leave slots without an owner. Its next description has both shards.
         claims += [each for each in self.callers if not self._answers_polls(each)]
         taken = 0 if slots.is_standby else record.own.slots
-        self._own_claim = encode_claim(record.deployment, record.own) if taken else b""
+        self._own_claim = encode_claim(record.deployment, self._local.claim) if taken else b""
         self.others = resolve([each for each in claims if each.name != self._local.name], taken)[: 2 * MAX_SHARDS]
         self.nearby = [shard.within([self._local.node.sites.own]) for shard in self.others]
         for name in self.remotes.keys() - {each.name for each in self.others}:
@@ -98,6 +98,21 @@ class Topology:
         """The claims of the shards that poll this node."""
         now = time.monotonic()
         return [claim for claim, expires_at in self._callers.values() if expires_at > now]
+
+    @property
+    def descendants(self) -> list[Shard]:
+        """The newest known claim of each shard that was split off this one, even if this one has those slots too."""
+        if self._local.slots is None or self._local.role != ACTIVE:
+            return []
+        claims = [*self.callers, *self.others]
+        claims += [shard for each in self.current.values() for shard in (*each.shards, *each.conflicting)]
+        return resolve(descendants(self._local.name, claims))
+
+    @property
+    def successors(self) -> list[Shard]:
+        """The descendants that have slots of this shard, which must have gone back to before their split."""
+        own = self._local.claim
+        return [each for each in self.descendants if each.slots & own.slots and each.epoch > own.epoch]
 
     def addresses_of(self, name: str) -> list[str]:
         """Return the addresses of another shard. The record's may be newer than those of its last response."""

@@ -14,6 +14,7 @@ from fastkv.model.shard_map import Shard, ShardRecord
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
 from fastkv.service.shards.topology import Topology
+from fastkv.service.site_copies import SiteCopies
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.shards import ACTIVE, Ask, Description
 
@@ -78,7 +79,7 @@ class SharedUsers:
             if (remote := self._topology.remotes.get(name)) is None:
                 continue
             try:
-                await self._install(record, await _fetch(remote.link), prefer_theirs=name == record.first)
+                await self.install(record.deployment, await _fetch(remote.link), prefer_theirs=name == record.first)
             except (FastKVError, ValueError) as error:
                 problem = f"cannot copy the users and roles of shard {name}: {error}"
         try:
@@ -97,7 +98,7 @@ class SharedUsers:
         for shard in record.others:
             if (shard.name == record.first) if is_new else (shard.name not in skipped):
                 found, document = await self._ask(shard)
-                await self._install(record, document, prefer_theirs=is_new or found.role == ACTIVE)
+                await self.install(record.deployment, document, prefer_theirs=is_new or found.role == ACTIVE)
         await self._begin_history(record)
 
     async def _ask(self, shard: Shard) -> tuple[Description, bytes]:
@@ -115,29 +116,32 @@ class SharedUsers:
             return
         if own and self._begun != (record.deployment, own):
             begun = begin_history(own, record.deployment, from_backup=bool(record.restored_from))
-            await self._install(record, begun, prefer_theirs=False)
+            await self.install(record.deployment, begun, prefer_theirs=False)
             self._begun = record.deployment, local.table.auth.document
 
-    async def _install(self, record: ShardRecord, theirs: bytes, *, prefer_theirs: bool) -> None:
-        """Merge a document into this shard's, and wait until that is applied. Raise Unavailable if it is not."""
+    async def install(self, deployment: str, theirs: bytes, *, prefer_theirs: bool) -> None:
+        """Merge a document into this cluster's, and wait until that is applied. Raise Unavailable if it is not."""
         local, deadline = self._local, time.monotonic() + APPLY_TIMEOUT_S
         while (ours := local.table.auth.document) != theirs:
-            if (merged := merge(ours, theirs, record.deployment, prefer_theirs=prefer_theirs)) == ours:
+            if (merged := merge(ours, theirs, deployment, prefer_theirs=prefer_theirs)) == ours:
                 return
             if not local.node.capabilities.extended_users and AuthDocument.decode(merged).needs_extended_users:
                 raise ChangeRefused(f"cluster {local.name!r} cannot load the users of the shards: upgrade its nodes")
             if not local.node.shard.leads or time.monotonic() > deadline:
-                raise Unavailable(f"cluster {local.name!r} cannot store the users and roles of the shards")
+                raise Unavailable(f"cluster {local.name!r} cannot store the merged users and roles")
             local.node.shard.copy_users(local.table.auth.version, merged)
             await asyncio.sleep(APPLY_POLL_S)
 
-    async def unreached(self, timeout_s: float) -> list[str]:
-        """Wait until the other shards have this shard's users, and return the names of those that do not."""
+    async def unreached(self, sites: SiteCopies, timeout_s: float) -> tuple[list[str], list[str]]:
+        """Wait until the other shards and sites have this cluster's users, and return those of each that do not."""
         deadline = time.monotonic() + timeout_s
         while not await self._catch_up():       # applying a change of users ends the reads in flight
             if time.monotonic() >= deadline:
-                return list(self._topology.remotes)
+                return list(self._topology.remotes), sites.sites
             await asyncio.sleep(APPLY_POLL_S)
+        return await asyncio.gather(self._unreached_shards(deadline), sites.lacking(deadline - time.monotonic()))
+
+    async def _unreached_shards(self, deadline: float) -> list[str]:
         while True:
             own, remotes = self._local.users, self._topology.remotes
             behind = [name for name, each in remotes.items() if each.current is None or each.current.users != own]

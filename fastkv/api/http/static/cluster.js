@@ -85,7 +85,7 @@ export function showShards({ shards, cluster }, chosen) {
     required(cells[0].querySelector('a')).ariaCurrent = shard.name === chosen ? 'true' : null;
     required(query(cells[0], '.here')).hidden = shard.name !== cluster;
     setText(cells[1], shard.state);
-    cells[1].className = ['unreachable', 'released'].includes(shard.state) ? 'bad' : '';
+    cells[1].className = ['unreachable', 'released', 'yielded'].includes(shard.state) ? 'bad' : '';
     setText(cells[2], shard.leader ?? UNKNOWN);
     setText(cells[3], shard.slots.replaceAll(',', ', ') || UNKNOWN);
   });

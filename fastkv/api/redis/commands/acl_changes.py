@@ -18,6 +18,7 @@ from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session
 from fastkv.kv.auth import PASSWORD_NOT_FOUND, AuthDocument
 from fastkv.service.slices import CHUNK_ITEMS, in_chunks, pause
+from fastkv.wire.access import describe_unreached
 from fastkv.wire.client import CONCURRENT_CHANGE
 
 RULE_BYTES = 1024
@@ -53,7 +54,7 @@ async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[
         return edit.changes()
 
     _, response = await _change(session, "ACL SETUSER", plan)
-    _require_all_shards(response)
+    _require_reached(response)
     return OK
 
 
@@ -71,7 +72,7 @@ async def delete_users(session: Session, arguments: Sequence[bytes]) -> Reply:
     changes, response = await _change(session, "ACL DELUSER", plan)
     async for names in in_chunks(arguments, CHUNK_ITEMS):
         await kill_removed(session, names)
-    _require_all_shards(response)
+    _require_reached(response)
     return sum(change["remove"] == "user" for change in changes)
 
 
@@ -117,10 +118,6 @@ async def _catch_up(session: Session) -> None:
         await call_service(confirm)
 
 
-def _require_all_shards(response: Mapping[str, Any]) -> None:
-    if unreached := response.get("unreached"):
-        raise CommandError(
-            f"UNCERTAIN the change is done, but has not reached these shards: {', '.join(unreached)}. They keep the "
-            "old access until they reach another shard; see `fastkv shard status`",
-            Status.OUTCOME_UNKNOWN.name,
-        )
+def _require_reached(response: Mapping[str, Any]) -> None:
+    if message := describe_unreached(response):
+        raise CommandError(f"UNCERTAIN {message}", Status.OUTCOME_UNKNOWN.name)
