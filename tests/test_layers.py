@@ -48,8 +48,8 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 RAFT_MAY_IMPORT = {
     "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
     "fastkv._core.codes", "fastkv._core.marks", "fastkv.support.invariants", "fastkv._core.log.entry",
-    "fastkv.model.founding",
-    "fastkv.model.raft_log_types", "fastkv.model.sites", "itertools", "json", "math", "operator", "random", "typing",
+    "fastkv.model.founding", "fastkv.model.raft_log_types", "fastkv.model.revision_jumps", "fastkv.model.sites",
+    "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip
 """Everything that consensus may know of: no clock, no sockets, no files, no threads."""
 

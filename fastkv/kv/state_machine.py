@@ -25,7 +25,7 @@ from fastkv.kv.scanner import Scanner
 from fastkv.kv.store import HistoryStore, Store, StoreMeta
 from fastkv.model.capabilities import UNKNOWN, Capabilities
 from fastkv.model.raft_log_types import Segment
-from fastkv.model.sites import epoch_of, first_revision
+from fastkv.model.sites import Promotion, epoch_of, is_timed, untimed_first_revision
 
 
 class StateMachine:
@@ -152,10 +152,10 @@ class StateMachine:
         if segment.config is not None:
             old_clock = self.revision_clock
             self._set_membership(segment.config)
-            if self.revision_clock > old_clock:
-                self._skip_to(self.revision + self.revision_clock - old_clock, compacts=False)
             if epoch_of(segment.term) > epoch_of(self.applied_term):
-                self._skip_to(first_revision(epoch_of(segment.term), self.revision), compacts=True)
+                self._begin_epoch(epoch_of(segment.term))
+            elif self.revision_clock > old_clock:
+                self._skip_to(self.revision + self.revision_clock - old_clock, compacts=False)
         self.applied_index = table.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
@@ -181,6 +181,13 @@ class StateMachine:
                 self._results.clear()
         reached: int = fiber.result
         return reached
+
+    def _begin_epoch(self, epoch: int) -> None:
+        if is_timed(epoch):
+            promotion = Promotion(*json.loads(self.membership)["promotions"][-1])
+            self._skip_to(max(promotion.first_revision, self.revision + 1), compacts=True)
+        else:
+            self._skip_to(untimed_first_revision(epoch, self.revision), compacts=True)
 
     def _skip_to(self, revision: int, *, compacts: bool) -> None:
         """Skip the revisions of the writes that a promotion or a restore has lost. Clients may have seen them."""

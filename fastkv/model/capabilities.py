@@ -12,6 +12,7 @@ A first version is a constant of `_core/codes.pxd` if compiled code needs it too
 from typing import Final
 
 from fastkv._core import codes
+from fastkv.model.sites import TIMED_EPOCHS_MIN_VERSION
 from fastkv.version import PROTOCOL_VERSION
 
 EXTENDED_USERS_MIN_VERSION: Final = 11
@@ -124,6 +125,8 @@ class Capabilities:
         """Sites confirm entries and merge their users, and a shard that has gone back before a split yields."""
         self.revision_clock: Final = version >= 12
         """The first membership of a restored cluster can skip revisions."""
+        self.timed_epochs: Final = version >= TIMED_EPOCHS_MIN_VERSION
+        """A promotion's epoch and revisions follow from its time."""
 
 
 _BY_VERSION: Final = [Capabilities(version) for version in range(PROTOCOL_VERSION + 1)]

@@ -207,6 +207,9 @@ class Components:
             self._epoch = self.fetch.epoch = epoch
             self.fetch.cancel()
             self.hash_checker.clear()
+            self.staleness.discard_marks()
+            self.readiness.discard_round()
+            self.reads.refuse_all(Status.NO_LEADER)     # a read index may be beyond the end of the new log
             for peer in self.raft.peers:        # the old leader's reply would acknowledge a write that may be lost
                 self.writes.peer_lost(peer)
         if is_superseded != self._was_superseded:

@@ -80,6 +80,10 @@ class ReadinessTracker:
         else:
             self._round_index = 0
 
+    def discard_round(self) -> None:
+        """Stop waiting for a commit index of an earlier epoch."""
+        self._round_index = 0
+
     def _advance_round(self) -> None:
         raft = self._raft
         committed, reached = max(raft.leader_commit, raft.commit_index, 1), self._reached_index()

@@ -5,7 +5,7 @@ state. The new cluster has the old cluster's keys, but is separate from it:
 
 * It has a different name unless the operator keeps the old one, so that old nodes cannot connect. It has new disk IDs,
   and the members listed in the configuration. Nodes that were restored differently refuse each other.
-* Its log indexes and revisions start far above the old cluster's (`model/restored_revisions.py`). So a client never
+* Its log indexes and revisions start far above the old cluster's (`model/revision_jumps.py`). So a client never
   sees different data under a revision that it knows, and no fencing token is issued twice. Sessions and idempotency
   keys in the backup are restored, so a write that it contains is not applied twice.
 
@@ -35,7 +35,7 @@ from fastkv.kv.auth import AuthDocument
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.raft_log_types import Segment
-from fastkv.model.restored_revisions import restored_revision
+from fastkv.model.revision_jumps import restored_revision
 from fastkv.model.shard_map import ShardStage
 from fastkv.model.sites import epoch_of
 from fastkv.node.clocks.cluster_time import LAG_MARGIN_MS
@@ -350,7 +350,8 @@ def _new_revision(plan: RestorePlan, meta: StoreMeta) -> int:
     if plan.bump is not None:
         return meta.revision + plan.bump
     previous = Membership.decode(meta.membership)
-    return restored_revision(meta.revision, previous.revision_clock, meta.applied_term, len(previous.sites))
+    untimed_sites = 0 if capabilities_of(previous.version).timed_epochs else len(previous.sites)
+    return restored_revision(meta.revision, previous.revision_clock, meta.applied_term, untimed_sites)
 
 
 def _describe_origin(source: Source, meta: StoreMeta, new_revision: int) -> RestoreOrigin:
@@ -456,6 +457,7 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
     lineage = Lineage.of(backup.cluster, meta.membership)
     found: list[ArchivedLog] = []
     later: list[ArchivedLog] = []
+    related: list[ArchivedLog] = []
     unreadable: dict[Path, BadArchive] = {}
     problems: list[str] = []
     for run in runs:
@@ -465,6 +467,8 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
             unreadable[run] = error
             problems.append(str(error))
             continue
+        if archive.is_log_of(lineage) and archive.first - 1 <= archive.last:
+            related.append(archive)
         if archive.cluster != backup.cluster:
             problems.append(f"{run} is from cluster {archive.cluster!r}, but the backup is from {backup.cluster!r}")
         elif not archive.first - 1 <= backup.index <= archive.last:
@@ -486,9 +490,25 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
         current = [archive for archive in found if archive.end[0] == furthest.end[0]]       # no lost writes
         # A run in which the time is ambiguous is not skipped: the other nodes may have been down or behind.
         chosen = max(current, key=methodcaller("index_at", target.time))
-    if target == RestoreTarget() or (target.time and chosen.index_at(target.time) >= furthest.last):
+    is_open_ended = target == RestoreTarget() or bool(target.time and chosen.index_at(target.time) >= furthest.last)
+    for archive in related:
+        if archive.end[0] > furthest.end[0] and _is_promoted_by(archive, furthest, target, is_open_ended):
+            raise BadArchive(
+                f"a site was promoted, and the backup leads only to the side that was lost: {archive.path} has the "
+                "writes since then. Use a backup from the promoted site or from before the promotion, or pass "
+                f"--to-index {_last_index(chosen, backup, target)} to restore the lost side"
+            )
+    if is_open_ended:
         _check_no_later_entries(furthest, later, unreadable, readable=[*found, *later])
     return chosen
+
+
+def _is_promoted_by(promoted: ArchivedLog, lost: ArchivedLog, target: RestoreTarget, is_open_ended: bool) -> bool:
+    """Return whether a run of a later epoch may have begun that epoch by the target."""
+    if target.time is None:
+        return is_open_ended
+    index = min(promoted.index_at(target.time), promoted.last)
+    return is_open_ended if index < promoted.first - 1 else epoch_of(promoted.term_at(index)) > lost.end[0]
 
 
 def _check_no_later_entries(

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from fastkv.model.sites import TERMS_PER_EPOCH
+from fastkv.model.sites import first_term
 from fastkv.raft import leader, quorum
 from fastkv.raft.messages import (
     APPEND,
@@ -32,6 +32,8 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False, promotion
     A pre-vote changes no node's term, so a member that rejoins after a partition with a stale log does not disrupt the
     cluster. The target of a leadership transfer skips the pre-vote. With `promotion`, its voters decide.
     """
+    if promotion is None and raft.is_out_of_terms:
+        return
     raft.become_follower(raft.term, "")
     raft.transfer_reason = None
     raft.promotion = promotion
@@ -40,12 +42,12 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False, promotion
         raft.role, kind = PRE_CANDIDATE, PRE_VOTE
     else:
         raft.role, kind = CANDIDATE, VOTE
-        raft.term = term
+        raft.enter_term(term)
         raft.vote = raft.node_id
     raft.votes = {raft.node_id: True}
     # The candidate's own vote must be durable before it requests others (thesis 3.8).
     send = raft.send if pre_vote else raft.send_once_durable
-    context = TRANSFERRED if transferred else 0
+    context = TRANSFERRED if transferred or _overrides_leader(raft) else 0
     index, log_term = raft.log.last_index, raft.log.last_term
     for peer in raft.peers:
         if _electorate(raft).votes(peer):
@@ -54,7 +56,12 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False, promotion
 
 
 def _next_term(raft: Raft) -> int:
-    return raft.term + 1 if raft.promotion is None else raft.promotion.promotions[-1].epoch * TERMS_PER_EPOCH
+    return raft.term + 1 if raft.promotion is None else first_term(raft.promotion.promotions[-1].epoch)
+
+
+def _overrides_leader(raft: Raft) -> bool:
+    """Return whether this is a superseded member's promotion. Its voters may still hear the leader that it rejects."""
+    return raft.promotion is not None and raft.is_superseded
 
 
 def _electorate(raft: Raft) -> Membership:
@@ -85,7 +92,7 @@ def handle_older_term(raft: Raft, message: Message) -> None:
 
 def _sticks_to_leader(raft: Raft, request: Message) -> bool:
     """Return whether to deny a vote because this node is the leader, or a leader's lease may depend on it."""
-    if not raft.parameters.check_quorum or (request.kind == VOTE and request.context == TRANSFERRED):
+    if not raft.parameters.check_quorum or request.context == TRANSFERRED:
         return False
     may_have_granted = raft.since_leader < raft.parameters.election_ticks or raft.ticks < raft.abstains_until
     return raft.leader_state is not None or may_have_granted

@@ -17,7 +17,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from fastkv.model.founding import Founding
-from fastkv.model.sites import DEFAULT_SITE, MAX_SITES, Promotion
+from fastkv.model.revision_jumps import revision_clock_of
+from fastkv.model.sites import DEFAULT_SITE, MAX_SITES, TIMED_EPOCHS_MIN_VERSION, Promotion, is_timed
 
 MAX_REMOVED_DISKS = 64
 """The number of removed members' disk IDs to keep, so that a returning member learns why it is rejected."""
@@ -68,7 +69,7 @@ class Membership:
     promotions: tuple[Promotion, ...] = ()
     """The latest forced promotions of a site, most recent last."""
     revision_clock: int = 0
-    """The part of the revision that restores have taken from the time. Applying a higher one skips the difference."""
+    """The part of the revision that restores and promotions have taken from the time; see `revision_jumps`."""
     awaits_revision_clock: bool = False
     """Whether this comes from a restore, and the first leader must advance `revision_clock`."""
     founding: Founding | None = None
@@ -175,7 +176,7 @@ class Membership:
         if self.limits:
             document["limits"] = self.limits
         if self.promotions:
-            document["promotions"] = self.promotions
+            document["promotions"] = [promotion.to_json() for promotion in self.promotions]
         if self.revision_clock:
             document["revision_clock"] = self.revision_clock
         if self.awaits_revision_clock:
@@ -247,7 +248,16 @@ class Membership:
     def promoted(self, promotion: Promotion) -> Membership:
         """Return the configuration that starts an epoch. It needs no majority of the current voters."""
         promotions = (*self.promotions, promotion)[-MAX_PROMOTIONS:]
-        return replace(self.with_active_site(promotion.site), promotions=promotions)
+        promoted = replace(self.with_active_site(promotion.site), promotions=promotions)
+        if not is_timed(promotion.epoch):
+            return promoted
+        # A site may have missed the new version, and then met a timed epoch, which proves that it was raised.
+        version = max(self.version, TIMED_EPOCHS_MIN_VERSION)
+        return replace(promoted, version=version, revision_clock=self.revision_clock_in(promotion.epoch))
+
+    def revision_clock_in(self, epoch: int) -> int:
+        """Return the revision clock after a promotion that starts this timed epoch."""
+        return max(self.revision_clock, revision_clock_of(epoch))
 
     def without(self, removed: Iterable[Member]) -> Membership:
         """Return a copy without these members."""
@@ -266,7 +276,7 @@ def _decode_founding(number: int, bootstrapped_ms: int, absent: Iterable[str]) -
 
 def decode_promotions(items: Iterable[Any]) -> tuple[Promotion, ...]:
     """Convert promotions from JSON values. Raise TypeError or ValueError if they are invalid."""
-    return tuple(Promotion(str(site), int(epoch), int(revision)) for site, epoch, revision in items)
+    return tuple(Promotion(str(site), *map(int, numbers)) for site, *numbers in items)
 
 
 # -- changes -----------------------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ nothing, and waits for an operator to save its changes and to empty it.
 
 from typing import TYPE_CHECKING
 
-from fastkv.model.sites import Promotion, next_epoch
+from fastkv.model.sites import Promotion
 from fastkv.raft import election
 from fastkv.raft.membership import ChangeRefused
 from fastkv.raft.messages import Message
@@ -20,19 +20,27 @@ if TYPE_CHECKING:
     from fastkv.raft.raft import Raft
 
 
-def campaign(raft: Raft, revision: int) -> None:
-    """Start the election. As in any other, it needs a majority that has no leader and no more advanced log."""
-    membership = raft.membership
-    site = membership.site_of(raft.node_id)
+def campaign(raft: Raft, promotion: Promotion) -> None:
+    """Start the election. As in any other, it needs a majority that has no more advanced log.
+
+    That majority must have no leader either, unless the site is superseded, or its own leader is the candidate.
+    """
+    membership, site = raft.membership, promotion.site
+    if raft.leader_state is not None:
+        if membership.outgoing or raft.history.index > raft.commit_index or site != membership.active_site:
+            raise ChangeRefused("a membership change is in progress")
+        # It gives up its lease, as for a transfer.
+        election.campaign(raft, pre_vote=False, transferred=True, promotion=membership.promoted(promotion))
+        return
     if raft.node_id not in membership.voters_in(site):
         raise ChangeRefused(f"{raft.node_id} is not one of the members that would vote in site {site!r}")
-    if site == membership.active_site and not membership.outgoing and not raft.is_superseded:
+    is_active = site == membership.active_site and not membership.outgoing and not raft.is_superseded
+    if is_active and not raft.is_out_of_terms:
         raise ChangeRefused(f"site {site!r} is already active")
-    if raft.hears_leader:
+    if raft.hears_leader and not raft.is_superseded:
         raise ChangeRefused(f"the leader {raft.leader} is reachable")
     if not raft.can_campaign or raft.ticks < raft.abstains_until:
         raise ChangeRefused(f"{raft.node_id} cannot lead now; see its problems in `fastkv inspect status`")
-    promotion = Promotion(site, next_epoch(raft.term, membership.sites.index(site)), revision)
     election.campaign(raft, pre_vote=True, promotion=membership.promoted(promotion))
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from fastkv._core.marks import mark
 from fastkv.model.raft_log_types import HardState, Segment
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import Promotion, epoch_of
 from fastkv.raft import busy, conf_change, election, follower, handlers, leader, leader_transfer, promotion, snapshots
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.log import RaftLog
@@ -118,7 +118,7 @@ class Raft:
         self.verified_index = 0
         """The last index known to match the current leader's log. It bounds a follower's commit index."""
         self.leader_commit = 0
-        """The highest commit index that a leader has sent. It may be beyond this member's log."""
+        """The highest commit index that a leader of this epoch has sent. It may be beyond this member's log."""
         self.match_index = 0
         """The last entry for which the current leader counts this follower, according to its heartbeats."""
         self.acknowledged_term = hard_state.term
@@ -205,17 +205,19 @@ class Raft:
         """Whether this member leads, or has heard from the leader within the election timeout of one site."""
         return self.role == LEADER or (bool(self.leader) and self.since_leader < self.parameters.election_ticks)
 
-    def promote_site(self, revision: int) -> None:
-        """Campaign for a new epoch, in which this member's site votes. `revision` is that of the applied state.
-
-        Raises ChangeRefused.
-        """
-        promotion.campaign(self, revision)
+    def promote_site(self, planned: Promotion) -> None:
+        """Campaign for a new epoch, in which this member's site votes. Raises ChangeRefused."""
+        promotion.campaign(self, planned)
 
     @property
     def is_superseded(self) -> bool:
         """Whether this member knows of a later epoch than its log's, so that its committed entries may be lost."""
         return epoch_of(self.term) > epoch_of(self.log.last_term)
+
+    @property
+    def is_out_of_terms(self) -> bool:
+        """Whether the next term belongs to another epoch, which only a promotion may start."""
+        return epoch_of(self.term + 1) != epoch_of(self.term)
 
     def note_term(self, term: int) -> None:
         """Adopt a term that a peer has reported outside of Raft's messages, if it is of a later epoch."""
@@ -467,8 +469,7 @@ class Raft:
         """Become a follower of `leader_id` ("" if unknown) in `term`, ending any campaign or leadership."""
         require(term >= self.term, f"the term cannot decrease from {self.term} to {term}")
         if term > self.term:
-            self.term = term
-            self.vote = NO_NODE
+            self.enter_term(term)
         # The leader may have changed, so local reads fail. Other nodes retry theirs.
         self.fail_reads(list(self.pending_reads))
         self.pending_reads.clear()
@@ -482,6 +483,12 @@ class Raft:
         self.verified_index = self.match_index = 0
         self.elapsed = 0
         self.reset_election_timeout()
+
+    def enter_term(self, term: int) -> None:
+        """Advance to a later term, without a vote."""
+        if epoch_of(term) != epoch_of(self.term):       # the new epoch's log may be shorter, and have other entries
+            self.leader_commit, self.has_diverged = 0, False
+        self.term, self.vote = term, NO_NODE
 
     def _passive_role(self) -> int:
         return FOLLOWER if self.history.may_campaign(self.node_id) else LEARNER

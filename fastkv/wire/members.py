@@ -95,3 +95,9 @@ class SiteNode(TypedDict):
     is_superseded: bool
     lost_after_revision: int | None
     """If it cannot follow the promoted site, the revision after which it has changes of its own."""
+    promoted_at_ms: int | None
+    """The Unix time of the last promotion in its log; None if there is none, or its time is unknown."""
+    conflict: str
+    """Not empty if it knows of two promotions whose order is unknown. It says what to do."""
+    doubt: str
+    """If its site is active, why `fastkv site promote` must start a new epoch all the same; otherwise empty."""

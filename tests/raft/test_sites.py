@@ -2,13 +2,14 @@
 
 import pytest
 
-from fastkv.model.sites import MAX_SITES, REVISION_BLOCK, TERMS_PER_EPOCH, epoch_of, first_revision, next_epoch
+from fastkv.model.sites import MAX_SITES, TERMS_PER_EPOCH, Promotion, next_epoch
 from fastkv.raft import LEADER, LEARNER, AddMember, ChangeRefused, Member, Membership, Message, Promote, SwitchSite
 from fastkv.raft.membership import plan
-from fastkv.raft.messages import SNAPSHOT
+from fastkv.raft.messages import HEARTBEAT, SNAPSHOT
 from tests.raft.harness import Cluster, batch
 
 EAST, WEST = "abc", "xyz"
+NOW_MS = 1_800_000_000_000
 MEMBERS = Membership.of(Member(name, site="east" if name in EAST else "west") for name in EAST + WEST)
 
 
@@ -41,8 +42,13 @@ def forget_leader(cluster):
     cluster.wire.clear()
 
 
-def promote(cluster, name, without=EAST):
-    cluster.rafts[name].promote_site(0)
+def campaign(raft, wall_ms=None):
+    site = raft.membership.site_of(raft.node_id)
+    raft.promote_site(Promotion(site, next_epoch(raft.term, raft.membership.sites.index(site), wall_ms), 0))
+
+
+def promote(cluster, name, without=EAST, wall_ms=None):
+    campaign(cluster.rafts[name], wall_ms)
     cluster.stabilize(without=without)
     return cluster.rafts[name]
 
@@ -104,13 +110,13 @@ def test_the_number_of_sites_is_limited():
 
 def test_a_promotion_needs_a_silent_leader_and_another_site(cluster):
     with pytest.raises(ChangeRefused, match="the leader a is reachable"):
-        cluster.rafts["x"].promote_site(0)
+        campaign(cluster.rafts["x"])
     with pytest.raises(ChangeRefused, match="already active"):
-        cluster.rafts["b"].promote_site(0)
+        campaign(cluster.rafts["b"])
     forget_leader(cluster)
     cluster.rafts["x"].may_lead = False
     with pytest.raises(ChangeRefused, match="cannot lead now"):
-        cluster.rafts["x"].promote_site(0)
+        campaign(cluster.rafts["x"])
 
 
 def test_only_the_most_advanced_log_of_a_majority_is_promoted(cluster):
@@ -153,9 +159,45 @@ def test_a_status_with_a_later_epoch_deposes_a_leader(cluster):
     assert (leader.role != LEADER, leader.is_superseded) == (True, True)
 
 
-def test_sites_share_no_epoch_and_epochs_no_revision():
-    epochs = {next_epoch(term, site) for term in (7, 9 * TERMS_PER_EPOCH + 7) for site in range(MAX_SITES)}
-    assert len(epochs) == 2 * MAX_SITES
-    assert min(epochs) > epoch_of(7)
-    assert len({first_revision(epoch, 1000) // REVISION_BLOCK for epoch in epochs}) == len(epochs)
-    assert first_revision(8, 100 * REVISION_BLOCK - 1) >= 101 * REVISION_BLOCK
+def test_the_leader_of_the_active_site_outranks_a_promotion_that_it_has_missed(cluster):
+    forget_leader(cluster)
+    rival = promote(cluster, "x", wall_ms=NOW_MS)
+    leader = promote(cluster, "a", without=WEST, wall_ms=NOW_MS + 1000)
+    heartbeat(cluster, "x"), heartbeat(cluster)
+    assert (leader.role, leader.commit_index, rival.is_superseded) == (LEADER, 2, True)
+    assert Membership.decode(leader.membership.encode()) == leader.membership
+
+
+def test_a_leader_starts_no_epoch_during_a_membership_change(cluster):
+    cluster.rafts["a"].change(SwitchSite("west"))
+    with pytest.raises(ChangeRefused, match="in progress"):
+        campaign(cluster.rafts["a"])
+
+
+def test_a_superseded_site_can_be_promoted_while_it_hears_the_other(cluster):
+    write(cluster, without=WEST)
+    forget_leader(cluster)
+    rival = promote(cluster, "x")
+    for _ in range(3):
+        heartbeat(cluster, "x")
+    assert all(cluster.rafts[name].hears_leader and cluster.rafts[name].has_diverged for name in EAST)
+    leader = promote(cluster, "a", without="")
+    heartbeat(cluster)
+    assert (leader.role, leader.has_diverged, rival.is_superseded) == (LEADER, False, True)
+
+
+def test_a_new_epoch_forgets_the_commit_index_of_the_lost_leader(cluster):
+    for name in WEST:
+        cluster.rafts[name].step(Message(HEARTBEAT, "a", name, 1, commit=1000))
+    forget_leader(cluster)
+    promote(cluster, "x")
+    assert all(cluster.rafts[name].leader_commit <= 2 for name in WEST)
+
+
+def test_only_a_promotion_continues_after_the_last_term_of_an_epoch(cluster):
+    for name in EAST:
+        cluster.rafts[name].become_follower(TERMS_PER_EPOCH - 1, "")
+        cluster.rafts[name].since_leader = 1000
+    cluster.rafts["a"].campaign()
+    assert not cluster.rafts["a"].next_ready.send_now
+    assert promote(cluster, "a", without=WEST).role == LEADER

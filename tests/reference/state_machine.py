@@ -116,7 +116,7 @@ class State:
         self.private: dict[bytes, Record] = {}
         """Pages and garbage markers, by their internal keys."""
         self.revision = self.compact_revision = 0
-        self.applied_index = self.epoch = self.version = 0
+        self.applied_index = self.epoch = self.epoch_revision = self.version = 0
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
         self.time_ms = 0
@@ -166,7 +166,7 @@ class State:
         if kind == Kind.ENTRY_CONFIG and b'"version"' in body:
             self.version = json.loads(body)["version"]
         if kind == Kind.ENTRY_CONFIG and b'"promotions"' in body:
-            self.enter_epoch(json.loads(body)["promotions"][-1][1])
+            self.enter_epoch(*json.loads(body)["promotions"][-1][1:])
         if kind == Kind.ENTRY_EFFECTS:
             return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
@@ -183,10 +183,15 @@ class State:
         self.is_strict = bool(body[2] & STRICT)
         return self.apply_once(command, user).encode()
 
-    def enter_epoch(self, epoch: int) -> None:
+    def enter_epoch(self, epoch: int, _revision: int, _overrides: int = 0, first_revision: int = 0) -> None:
         if epoch > self.epoch:
             self.epoch = epoch
-            self.revision = self.compact_revision = max(self.revision // BLOCK + 2, 2 * epoch) * BLOCK
+            if self.version >= 12:
+                self.deletions.enabled = True
+                self.deletions.commit([], self.revision)
+            untimed = max(self.revision // BLOCK + 2, 2 * epoch) * BLOCK
+            self.revision = self.compact_revision = max(first_revision or untimed, self.revision + 1)
+            self.epoch_revision = self.revision
 
     def apply_once(self, command: Command, user: User | None) -> Result:
         """Apply a command unless it is a duplicate."""
@@ -437,7 +442,8 @@ class State:
         op, flag, lease_id, ttl_ms = struct.unpack("<BB6xQQ", request)
         is_pausable = flag == 1 and self.is_strict
         if op == LeaseOp.GRANT:
-            first = self.revision // BLOCK * BLOCK + self.applied_index
+            follows_revision = self.version >= 12 and self.revision >= BLOCK // 5
+            first = (self.revision if follows_revision else self.revision // BLOCK * BLOCK) + self.applied_index
             lease_id = next(one for one in range(first, 2**63, LEASE_ID_STRIDE) if one not in self.leases)
         if op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
             if lease_id in self.leases:

@@ -6,12 +6,16 @@ A promotion loses writes on purpose, so a `Disaster` keeps one history for each 
 * each response agrees with the history of the latest epoch that its node knew of;
 * no revision and no lease ID is used twice, and no watch continues from one epoch into another;
 * a node that must be emptied offers each key for saving that the last history lacks.
+
+In a `Contest`, sites are promoted without knowing of each other. The last one must win, unless a conflict is reported.
 """
 
 import copy
 import random
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from itertools import groupby
 from operator import attrgetter
@@ -20,8 +24,9 @@ from typing import Any
 
 from fastkv._core.codes import Consistency, Kind, LeaseOp, Opcode, Status
 from fastkv.model.raft_log_types import Segment
-from fastkv.model.sites import REVISION_BLOCK, epoch_of
-from fastkv.raft import ChangeRefused, Membership, Raft, RaftLog
+from fastkv.model.sites import Promotion, epoch_of
+from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaftLog
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import encode_get
 from tests.reference.state_machine import State
 from tests.sim.clients import Deliver
@@ -92,6 +97,7 @@ class Epochs:
             raise Violation(f"prefix: {raft.node_id} is promoted with another entry {applied + 1} than the old log's")
         new = self.oracles[epoch_of(raft.term)] = copy.copy(old)
         new.applied, new.applied_at, new.states = old.applied[:applied], old.applied_at[:applied], {}
+        _add_own_entries(new, raft)
         new.committed, new._committed_in = raft.commit_index, {last_term: raft.commit_index}
         configurations = [entry.body for _, entry in new.applied if entry.kind == Kind.ENTRY_CONFIG]
         new.membership = Membership.decode(configurations[-1]) if configurations else self._world.initial_members
@@ -100,6 +106,17 @@ class Epochs:
         logs = [self._world.machines[voter].disk.durable for voter in raft.membership.voters if voter != raft.node_id]
         if 2 * sum((log.last_term, log.last_index) > end for log in logs) > len(logs):
             raise Violation(f"most advanced log: {raft.node_id} is promoted, and most of its site have more")
+
+
+def _add_own_entries(oracle: Oracle, raft: Raft) -> None:
+    """End the history with the uncommitted entries that the node has applied since it diverged."""
+    index, term, own = raft.applied_index, raft.log.term(raft.applied_index), []
+    while index > len(oracle.applied) or (index and oracle.applied[index - 1][0] != term):
+        entry, term_before = oracle._written[index, term]
+        own.insert(0, (term, entry))
+        index, term = index - 1, term_before
+    if own:
+        oracle.applied[index:], oracle.applied_at[index:] = own, [oracle._now()] * len(own)
 
 
 class Endpoint:
@@ -121,6 +138,8 @@ class Endpoint:
 
 class Disaster(World):
     """Twice, the active site is destroyed or only cut off, the other is promoted, and the first returns."""
+
+    STRIKES = 2
 
     def __init__(self, seed: int, **overrides: Any) -> None:
         plan = with_sites(seed, NO_FEATURES)
@@ -144,7 +163,7 @@ class Disaster(World):
         for each in (*self.workers, *self.watchers, *((self.faults, self.operator) if faults else ())):
             each.start()
         self._operate()
-        for _ in range(2):
+        for _ in range(self.STRIKES):
             if self._wait(200, self._is_ready):
                 self._strike()
         self.faults.stop()
@@ -265,13 +284,94 @@ class Disaster(World):
             raise Violation(f"lost keys: {self._unsaved - kept} were neither saved nor kept")
 
     def _check_watchers(self, models: dict[int, State]) -> None:
-        by_block = {model.revision // REVISION_BLOCK: model for _, model in sorted(models.items(), reverse=True)}
+        by_start = {model.epoch_revision: model for _, model in sorted(models.items(), reverse=True)}
+        starts = sorted(by_start)
         for watcher in self.watchers:
             for span in watcher.spans:
-                if span.begin // REVISION_BLOCK != span.end // REVISION_BLOCK:
+                if (start := starts[bisect_right(starts, span.end) - 1]) > span.begin:
                     raise Violation(f"a watch continues across a promotion, from {span.begin} to {span.end}")
                 own = SimpleNamespace(spans=[span], watch_filter=watcher.watch_filter, db=watcher.db)
-                check_watcher(own, by_block[span.end // REVISION_BLOCK])
+                check_watcher(own, by_start[start])
+
+
+class Contest(Disaster):
+    """Two or three sites are cut off from each other, and promoted in any order. One may have wrong clocks."""
+
+    STRIKES = 1
+
+    def __init__(self, seed: int) -> None:
+        faults = tuple(each for each in with_sites(seed, NO_FEATURES).faults if each[0] != "wrong wall clock")
+        sites, changes = ("a", "b", "c")[: 2 + seed % 2], (("transfer", 3), ("clean stop", 3))
+        super().__init__(seed, sites=sites, changes=changes, faults=faults, think_us=60 * MS)
+        self.has_conflict = False
+        self._may_rejoin = True
+        self._survivor = ""
+
+    def _is_ready(self) -> bool:
+        rafts = [machine.process.raft for machine in self.endpoints if machine.process is not None]
+        is_raised = len(rafts) == NODES and all(raft.history.oldest.version == PROTOCOL_VERSION for raft in rafts)
+        return is_raised and super()._is_ready()
+
+    def _strike(self) -> None:
+        self.network.has_link_between_sites = self._may_rejoin = False
+        order = self._rng.choices(self.plan.sites, k=self._rng.randint(1, 2))
+        order.append(self._rng.choice([site for site in self.plan.sites if site != order[-1]]))
+        ahead_ms, pause_us = self._rng.choice([(0, 0), (0, 2500 * MS), (0, 2500 * MS), (60_000, 0)])
+        for site in order:
+            if site == order[-1] and pause_us:      # promotions in quick succession run ahead of the clock
+                ahead_us = (Promotion("", max(self.oracle.oracles), 0).time_ms - self.endpoints[0].wall_ms()) * MS
+                self.events.run(self.events.now + max(0, ahead_us) + pause_us)
+            for machine in self.endpoints:
+                machine.wall_ahead_ms = ahead_ms * (machine.site == order[0])
+            self._begin_epoch_in(site)
+        self.note("the sites meet")
+        self.network.has_link_between_sites = True
+        self._require(lambda: len({epoch_of(machine.term) for machine in self.endpoints}) == 1, "the sites meet")
+        if self.oracle.membership.active_site != order[-1]:
+            if pause_us:
+                raise Violation(f"order: sites were promoted as {order}, and {self.oracle.membership.active_site} wins")
+            self._require(self._reports_conflict, "a conflict is reported")
+            self.has_conflict = True
+            self._begin_epoch_in(order[-1])
+        elif pause_us and self._wait(5, self._reports_conflict):
+            raise Violation(f"a conflict is reported, although {order[-1]} was promoted much later")
+        self._survivor, self._may_rejoin = order[-1], True
+
+    def _reports_conflict(self) -> bool:
+        return any(each.process and each.process.node.sites.describe_node()["conflict"] for each in self.endpoints)
+
+    def _require(self, condition: Callable[[], bool], what: str) -> None:
+        if not self._wait(500, condition):
+            raise Violation(f"timed out waiting until {what}")
+
+    def _begin_epoch_in(self, site: str) -> None:
+        """Repeat the promotion until a majority of the site has the first entry of a new epoch."""
+        known = set(self.oracle.oracles)
+        machines = [machine for machine in self.endpoints if machine.site == site]
+
+        def has_begun() -> bool:
+            if sum(epoch_of(machine.disk.durable.last_term) not in known for machine in machines) > len(machines) // 2:
+                applied = [each.membership.promotions[-1:] for each in self.oracle.oracles.values()]
+                return any(promotion.epoch not in known for last in applied for promotion in last)
+            if (process := (machine := self._rng.choice(machines)).process) is not None:
+                process.later(0, self._promote, machine)
+            return False
+
+        self._require(has_begun, f"site {site} is promoted")
+
+    def _promote(self, machine: Machine) -> None:
+        process = machine.process
+        if process.raft.role != LEADER:
+            super()._promote(machine)
+        elif not self._may_rejoin:
+            with suppress(ChangeRefused):
+                process.node.sites.renew(machine.site, process.raft.term)
+                self.note(f"{machine.node_id} renews its site's epoch")
+                process.node.ingress.request_wake()
+
+    def _rejoin(self, machine: Machine) -> None:
+        if self._may_rejoin:
+            super()._rejoin(machine)
 
 
 def _check_revisions(models: dict[int, State]) -> None:

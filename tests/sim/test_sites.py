@@ -6,13 +6,15 @@ from unittest import mock
 import pytest
 
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.sites import next_epoch
+from fastkv.node.cluster import rivals
 from fastkv.node.cluster.sites import Sites
 from fastkv.node.requests.admission import AdmissionControl
 from fastkv.raft import Membership, Raft, election, promotion
 from tests.sim.bugs import without_own_checks
 from tests.sim.oracle import Violation
 from tests.sim.plan import NO_FEATURES
-from tests.sim.sites import NODES, Disaster, with_sites
+from tests.sim.sites import NODES, Contest, Disaster, with_sites
 from tests.sim.world import World
 
 pytestmark = pytest.mark.integration
@@ -43,6 +45,38 @@ def test_switches_are_linearizable_under_faults(first):
 def test_promotions_under_faults(first):
     worlds = [disaster(seed) for seed in range(first, first + 3)]
     assert any(world.rejoined for world in worlds)
+
+
+def contest(seed):
+    world = Contest(seed)
+    world.run()
+    return world
+
+
+@pytest.mark.long
+@pytest.mark.sample
+@pytest.mark.parametrize("seed", range(24))
+def test_competing_promotions_under_faults(seed):
+    assert len(contest(seed).oracle.oracles) > 2
+
+
+def ignore_the_time(term, site_number, wall_ms):
+    return next_epoch(term, site_number, 0)
+
+
+CONTEST_BUGS = {
+    "the names decide": (mock.patch.object(rivals, "next_epoch", ignore_the_time), "order|a conflict is reported"),
+    "no conflict": (mock.patch.object(rivals, "are_unordered", return_value=False), "until a conflict is reported"),
+}
+
+
+@pytest.mark.interpreted
+@pytest.mark.long
+@pytest.mark.parametrize("name", CONTEST_BUGS)
+def test_a_planted_bug_in_the_order_of_promotions_is_caught(name):
+    patch, violation = CONTEST_BUGS[name]
+    with patch, pytest.raises(Violation, match=violation):
+        [contest(seed) for seed in range(24)]
 
 
 def switch_at_once(self, voters, joint=Membership.joint):

@@ -61,12 +61,15 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
 from fastkv._core.state.views.read_view import decode_items
-from fastkv.model.sites import REVISION_BLOCK
+from fastkv.model.revision_jumps import PROMOTION_STEP
+from fastkv.model.sites import REVISION_BLOCK, TIMED_EPOCHS_MIN_VERSION
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
 cdef uint64_t LEASE_ID_STRIDE = <uint64_t>1 << 42
 cdef uint64_t LEASE_ID_BLOCK = REVISION_BLOCK
+cdef uint64_t SHORTEST_JUMP = PROMOTION_STEP
+cdef uint64_t TIMED_EPOCHS_VERSION = TIMED_EPOCHS_MIN_VERSION
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
 cdef tuple LOGIN_GROUPS = (b"", *[bytes([group]) for group in range(256)])
 
@@ -183,6 +186,8 @@ cdef class Table(Keyspace):
 
         Without `compacts`, the compaction revision and therefore the state hash stay the same.
         """
+        if compacts and self.limits.version >= TIMED_EPOCHS_VERSION and self.deletions.revisions is None:
+            self.deletions.commit(self.revision)        # an import of the lost keys asks which were deleted since
         self.revision = revision
         self.history = History(revision)
         if compacts:
@@ -519,8 +524,11 @@ cdef class Table(Keyspace):
         cdef bint is_pausable = request[1] == 1 and command.flags & CommandFlag.STRICT      # older nodes ignore it
         cdef uint64_t lease_id = index if request[0] == LeaseOp.GRANT else load_u64(request + 8)
         result.revision = self.revision
-        if request[0] == LeaseOp.GRANT and self.limits.version >= SITES_MIN_VERSION:
-            lease_id += self.revision - self.revision % LEASE_ID_BLOCK      # a promotion reuses the lost log indexes
+        # Promotions and restores reuse log indexes, but no revisions.
+        if request[0] == LeaseOp.GRANT and self.limits.version >= TIMED_EPOCHS_VERSION:
+            lease_id += self.revision if self.revision >= SHORTEST_JUMP else 0
+        elif request[0] == LeaseOp.GRANT and self.limits.version >= SITES_MIN_VERSION:
+            lease_id += self.revision - self.revision % LEASE_ID_BLOCK
         if request[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
             while self.leases.find(lease_id) != NULL:
                 if request[0] == LeaseOp.GRANT_WITH_ID:

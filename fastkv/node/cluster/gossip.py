@@ -109,7 +109,7 @@ class Gossip:
             "reached": self._transport.reached,
         }
         if site is not None:
-            fields["site"] = [site.age_ms, site.is_superseded, [list(each) for each in site.promotions]]
+            fields["site"] = [site.age_ms, site.is_superseded, [each.to_json() for each in site.promotions]]
         frame = encode_frame(Opcode.PEER_STATUS, 0, 0, 0, orjson.dumps(fields))
         for peer in raft.peers:
             self._transport.send(peer, frame)

@@ -6,9 +6,10 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.rivals import Rivals
 from fastkv.node.interfaces import NodeParameters, SiteReport
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS, StalenessTracker
-from fastkv.raft import LEARNER, ChangeRefused, ProposalRefused, Raft
+from fastkv.raft import LEADER, LEARNER, ChangeRefused, ProposalRefused, Raft
 from fastkv.wire.members import SiteNode, SiteStatus
 
 TIME_INTERVAL_MS = 1000
@@ -36,6 +37,7 @@ class Sites:
         self._staleness = staleness
         self._time = time
         self._ticks = ticks
+        self._rivals = Rivals(raft, gossip, time, ticks, parameters.tick_ms)
         self._timed_index = 0
         """The last time entry that `log_time` has proposed."""
         self._timed_tick = 0
@@ -126,7 +128,7 @@ class Sites:
 
     def describe_node(self) -> SiteNode:
         """Describe this node."""
-        raft = self._raft
+        raft, promotions = self._raft, self._raft.membership.promotions
         return {
             "name": self.own,
             "is_voter": raft.node_id in raft.membership.voters_in(self.own),
@@ -136,6 +138,9 @@ class Sites:
             "obstacle": self._find_obstacle(),
             "is_superseded": raft.is_superseded,
             "lost_after_revision": self.lost_after_revision,
+            "promoted_at_ms": promotions[-1].time_ms if promotions else None,
+            "conflict": self._rivals.describe_conflict(),
+            "doubt": self._rivals.describe_doubt() if self.own == self._active_site else "",
         }
 
     def _current_at_ms(self) -> int | None:
@@ -145,6 +150,8 @@ class Sites:
 
     def _find_obstacle(self) -> str:
         now = self._ticks.now
+        if self._raft.is_superseded and self._rivals.describe_conflict():
+            return ""       # the operator may choose this side
         if self._raft.hears_leader:
             return f"the leader {self._raft.leader} is reachable from {self._raft.node_id}"
         if now < self._parameters.status_expiry_ticks:
@@ -157,11 +164,27 @@ class Sites:
 
     def promote(self, site: str) -> None:
         """Start the election for a new epoch. Raises ChangeRefused."""
-        if site != self.own:
-            raise ChangeRefused(f"{self._raft.node_id} is in site {self.own!r}, not {site!r}")
+        self._require_site(site)
         if obstacle := self._find_obstacle():
             raise ChangeRefused(obstacle)
-        self._raft.promote_site(self._machine.revision)
+        self._campaign()
+
+    def renew(self, site: str, term: object) -> None:
+        """Start a new epoch in the active site, so that it outranks all earlier promotions. Raises ChangeRefused.
+
+        This node must be the leader in `term`, so a request takes effect only once.
+        """
+        self._require_site(site)
+        if self._raft.role != LEADER or self._raft.term != term:
+            raise ChangeRefused(f"{self._raft.node_id} is not the leader in term {term}")
+        self._campaign()
+
+    def _require_site(self, site: str) -> None:
+        if site != self.own:
+            raise ChangeRefused(f"{self._raft.node_id} is in site {self.own!r}, not {site!r}")
+
+    def _campaign(self) -> None:
+        self._raft.promote_site(self._rivals.plan_promotion(self._machine.revision, self._machine.revision_clock))
 
     @property
     def lost_after_revision(self) -> int | None:
@@ -182,8 +205,14 @@ class Sites:
         """Describe what an operator should look at."""
         raft, configured = self._raft, self._parameters.site
         found = []
-        if raft.is_superseded and raft.log.last_index and not raft.verified_index:
+        if conflict := self._rivals.describe_conflict():
+            found.append(conflict)
+        elif raft.is_superseded and raft.log.last_index and not raft.verified_index:
             found.append("a site has been promoted without this node, which serves nothing until it has rejoined")
+        elif higher := self._rivals.describe_higher_revisions():
+            found.append(f"{higher}: run `fastkv site promote {raft.membership.active_site}` to skip past them")
+        if raft.is_out_of_terms:
+            found.append(f"no term is left for an election: run `fastkv site promote {raft.membership.active_site}`")
         if configured and configured != self.own and raft.membership.get(raft.node_id) is not None:
             found.append(f"this node is configured for site {configured!r}, but is a member of site {self.own!r}")
         return found

@@ -24,7 +24,7 @@ from typing import Protocol
 from fastkv.errors import NewerVersion
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.founding import Founding
-from fastkv.model.restored_revisions import read_revision_clock
+from fastkv.model.revision_jumps import read_revision_clock
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum

@@ -113,6 +113,10 @@ class StalenessTracker:
             marks.pop()     # without a mark, the age is only overstated
         marks.append((index, current_ns))
 
+    def discard_marks(self) -> None:
+        """Stop waiting for the commit indexes of an earlier epoch."""
+        self._marks.clear()
+
     def _commit_current_ns(self, commit_index: int) -> int:
         """Return the latest time at which this node is known to have been the leader, if it knows the commit index."""
         raft = self._raft

@@ -1,0 +1,79 @@
+"""Sites that are promoted without knowing of each other."""
+
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from tests.e2e.backup_helpers import restore, save
+from tests.framework.clients import binary_client
+from tests.framework.cluster import Cluster, eventually, running_cluster
+from tests.sites.two_sites import ELECTIONS, TwoSites, is_superseded, kill, replicate, start, two_sites
+
+pytestmark = pytest.mark.e2e
+
+
+@contextmanager
+def three_sites(directory, **settings):
+    with running_cluster(directory, 3, sites="abc", settings={"raft": ELECTIONS, **settings}) as cluster:
+        yield TwoSites(cluster)
+
+
+def write(node, key):
+    """Return the revision of a write, and a new lease's ID."""
+    with binary_client(node) as kv:
+        return kv.put(key, ""), kv.grant(600)
+
+
+def conflict_of(node):
+    return node.status()["site"]["conflict"]
+
+
+def wait_for_a_later_time(node):
+    """Wait until a promotion would be clearly later than the node's last one."""
+    promoted_at_ms = node.status()["site"]["promoted_at_ms"]
+    eventually(lambda: time.time() > promoted_at_ms / 1000 + 3, what="three seconds")
+
+
+def wait_for_version(nodes, version):
+    eventually(lambda: all(node.status()["protocol_version"] >= version for node in nodes), what="the version")
+
+
+@pytest.mark.parametrize("order", ["cb", pytest.param("bc", marks=pytest.mark.long)])
+def test_the_last_of_two_promoted_sites_wins(tmp_path, order):
+    with three_sites(tmp_path) as sites:
+        (first,), (last,) = map(sites.cluster.site, order)
+        wait_for_version([first, last], 12)
+        kill([*sites.a, last])
+        sites.promote(first.site)
+        earlier = write(first, "first")
+        wait_for_a_later_time(first)
+        kill([first])
+        start([last])
+        sites.promote(last.site)
+        later = write(last, "last")
+        start([first])
+        eventually(lambda: is_superseded(first), what="the first contact")
+        assert (first.put("refused", "")[0], last.put("accepted", "")[0]) == (503, 201)
+        assert (conflict_of(first), conflict_of(last)) == ("", "")
+        assert all(old < new < 10**14 for old, new in zip(earlier, later, strict=True))
+
+
+def test_a_restore_does_not_end_silently_on_the_lost_side(tmp_path):
+    archive, backup = tmp_path / "archive", tmp_path / "backup"
+    with two_sites(tmp_path, 1, settings={"backup": {"archive_dir": str(archive)}}) as sites:
+        (old,), (new,) = sites.a, sites.b
+        replicate(new)
+        with sites.cut():
+            for number in range(30):        # the promoted log stays shorter than this one
+                old.put(f"lost-{number}", "")
+            saved = save(backup, old.endpoint)
+            sites.promote("b")
+            token, _ = write(new, "new")
+            assert [node.stop() for node in sites.cluster] == [0, 0]
+    with Cluster(tmp_path / "restored", 1) as restored:
+        for target in (), ("--to-time", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 1))):
+            status, result = restore(backup, restored, "node-1", "--archive", str(archive), *target)
+            assert (status != 0, "a site was promoted" in result["error"]) == (True, True), result
+        assert restore(backup, restored, "node-1", "--archive", str(archive), "--to-index", str(saved["index"]))[0] == 0
+        assert token < write(restored.start(), "restored")[0] < token + 10**12
