@@ -410,6 +410,8 @@ def restore(
         print_json(done)
         return
     click.echo(f"restored {done['directory']}: {done['node']} of cluster {done['cluster']}")
+    if not Path(done["directory"]).stat().st_uid:
+        click.echo(f"it belongs to root: if the node runs as another user, run `chown -R USER {done['directory']}`")
     if done["repeated"]:
         click.echo("an earlier run has restored the same data, so the directory is unchanged")
     if "leases" in done:

@@ -17,6 +17,7 @@ from pathlib import Path
 from fastkv.errors import BadBackup, StorageError
 from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
 from fastkv.storage.backup_format import read_backup, rename_no_replace
+from fastkv.storage.file_permissions import chown_to_owner
 from fastkv.storage.fsync import sync_directory, sync_file
 
 SET_PREFIX = "shards-"
@@ -30,7 +31,7 @@ RCLONE_NOT_FOUND = 3
 
 
 class Directory:
-    """An existing directory on this machine."""
+    """An existing directory on this machine. What root stores there belongs to its owner, who expires it later."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -72,6 +73,7 @@ class Directory:
             rename_no_replace(file, target)
             file.unlink(missing_ok=True)
             self._sync_name(target)
+        chown_to_owner(self._path, target, target.parent)
 
     def write(self, name: str, content: bytes) -> None:
         """Create or replace a small file, atomically and durably."""
@@ -81,6 +83,7 @@ class Directory:
             file.write(content)
             file.flush()
             sync_file(file.fileno())
+        chown_to_owner(self._path, unfinished)
         unfinished.replace(target)
         self._sync_name(target)
 

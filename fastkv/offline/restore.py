@@ -56,6 +56,7 @@ from fastkv.storage.archive_read import ArchivedLog, find_runs, may_extend
 from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
 from fastkv.storage.directory import SECURED_FILE, DataDirectory
+from fastkv.storage.file_permissions import chown_for_node, create_for_node
 from fastkv.storage.fsync import sync_directory, sync_file, write_durably
 from fastkv.storage.identity import IDENTITY_FILE
 from fastkv.storage.lineage import Lineage
@@ -201,7 +202,7 @@ def _new_directory(config: NodeConfig) -> Iterator[DataDirectory]:
     target = config.data_dir
     unfinished = target.with_name(f".{target.name}.restoring")
     try:
-        target.parent.mkdir(parents=True, exist_ok=True)
+        create_for_node(target.parent)
         _remove_leftover(unfinished)
         directory = DataDirectory.open(unfinished, cluster=config.cluster.name, node_id=config.node_id)
         try:
@@ -256,6 +257,8 @@ def _check_target(plan: RestorePlan) -> None:
 def _check_empty(target: Path) -> None:
     if not target.exists():
         return
+    if target.is_mount():
+        raise RestoreRefused(f"{target} is a mount point: to restore, mount the volume at {target.parent}")
     if not target.is_dir() or any(target.iterdir()):
         _check_not_in_use(target, f"a node is running on {target}")
         raise RestoreRefused(f"{target} is not empty: restore into a new directory")
@@ -308,6 +311,7 @@ def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirector
     else:
         disk = directory.disk
         _check_empty(target)
+        chown_for_node(directory.path, target)
         directory.path.rename(target)
     sync_directory(target.parent)
     return {

@@ -66,6 +66,7 @@ from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
 from fastkv.service.status_reports import ROLE_NAMES, StatusSources
 from fastkv.storage.directory import DataDirectory
+from fastkv.storage.file_permissions import owner_hint
 from fastkv.version import __version__
 from fastkv.wire.introduction import SAME_NAME
 
@@ -106,7 +107,8 @@ def run(config: NodeConfig) -> int:
     except FastKVError as error:
         log.critical("%s", error, extra={"code": error.code})
     except OSError as error:
-        log.critical("cannot start: %s", error)
+        is_foreign = error.errno == errno.EACCES and error.filename and not os.access(config.data_dir, os.W_OK)
+        log.critical("cannot start: %s%s", error, f". {owner_hint(config.data_dir)}" if is_foreign else "")
         if isinstance(error, socket.gaierror | ConnectionError) or error.errno == errno.EADDRNOTAVAIL:
             return EXIT_TEMPFAIL
     return EXIT_FAILED

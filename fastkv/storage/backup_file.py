@@ -96,7 +96,8 @@ def write_all(fd: int, data: bytes | memoryview) -> None:
 def remove_leftovers(directory: Path) -> None:
     """Remove the unfinished files of killed backups, which no process has locked."""
     for path in directory.glob(f".*{PART_SUFFIX}"):
-        with path.open("rb") as file, contextlib.suppress(BlockingIOError):
+        # Another user's file, such as root's, must not fail this backup.
+        with contextlib.suppress(BlockingIOError, PermissionError), path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             path.unlink(missing_ok=True)
 

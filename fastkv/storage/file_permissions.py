@@ -9,14 +9,17 @@ New files are private because of the umask of the `fastkv` command; see `cli.uma
 import errno
 import logging
 import os
-import pwd
 import stat
+import sys
+from contextlib import suppress
 from pathlib import Path
 
 from fastkv.errors import NotReadable
 
 log = logging.getLogger(__name__)
 
+SERVICE_USER = "fastkv"
+"""The user of the systemd units and of the image."""
 DIRECTORIES = ("", "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
 DISK_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
 """Errors that indicate corruption. The code that reads the file reports them."""
@@ -79,16 +82,52 @@ def _restrict(path: str) -> None:
 
 def owner_hint(path: Path) -> str:
     """Return a hint for an error message that names the user who owns `path`."""
+    import pwd  # not on Windows, where the client stores backups with this module
+
     try:
-        owner = path.stat().st_uid
+        if not (owner := path.stat().st_uid):
+            return "It is owned by root; run fastkv as root, or give the data directory to its user with `chown -R`"
         return f"It is owned by user {pwd.getpwuid(owner).pw_name}; run fastkv as that user"
     except (OSError, KeyError):
         return "Run fastkv as the user who owns the data directory"
 
 
 def chown_to_owner(path: Path, *created: Path) -> None:
-    """Give the `created` files to the owner of the data directory, who runs the node. Do nothing unless root."""
-    if os.geteuid() == 0:
+    """Give the `created` files to the owner of the directory `path`, who runs the service. Do nothing unless root."""
+    if _is_root():
         owner = path.stat()
         for file in created:
-            os.chown(file, owner.st_uid, owner.st_gid)
+            os.lchown(file, owner.st_uid, owner.st_gid)
+
+
+def create_for_node(path: Path) -> None:
+    """Create a directory and its missing parents, which `chown_for_node` gives away."""
+    if not path.is_dir():
+        create_for_node(path.parent)
+        path.mkdir(exist_ok=True)
+        chown_for_node(path, path.parent)
+
+
+def chown_for_node(tree: Path, place: Path) -> None:
+    """Give a new directory and its contents to the user who will run a node in `place`. Do nothing unless root.
+
+    That is the owner of `place`, or of its parent if it does not exist. A new volume belongs to root, so there it is
+    SERVICE_USER, if this machine has that user.
+    """
+    if not _is_root():
+        return
+    import pwd
+
+    found = (place if place.exists() else place.parent).stat()
+    owner = found.st_uid, found.st_gid
+    if not found.st_uid:
+        with suppress(KeyError):
+            user = pwd.getpwnam(SERVICE_USER)
+            owner = user.pw_uid, user.pw_gid
+    for directory, _, files in tree.walk(top_down=False):      # the user gets access only once all is done
+        for path in (*(directory / name for name in files), directory):
+            os.lchown(path, *owner)
+
+
+def _is_root() -> bool:
+    return sys.platform != "win32" and os.geteuid() == 0

@@ -19,7 +19,7 @@ def directory_bytes(path: Path) -> int:
 
 
 @contextmanager
-def mounted(path: Path, nbytes: int, kind: str = "tmpfs") -> Iterator[None]:
+def mounted(path: Path, nbytes: int, kind: str = "tmpfs", *, is_empty: bool = True) -> Iterator[None]:
     """Mount a new tmpfs or ext4 file system, or skip the test."""
     path.mkdir(parents=True)
     command = ["mount", "-t", "tmpfs", "-o", f"size={nbytes}", "fastkv-test", str(path)]
@@ -33,7 +33,7 @@ def mounted(path: Path, nbytes: int, kind: str = "tmpfs") -> Iterator[None]:
     if done.returncode:
         pytest.skip(f"cannot mount a small {kind} file system: {done.stderr.strip()}")
     try:
-        if kind == "ext4":
+        if kind == "ext4" and is_empty:
             (path / "lost+found").rmdir()
         yield
     finally:
