@@ -534,7 +534,8 @@ class PeerLinks:
                     if text != last_logged and not peer.tls_problem:
                         last_logged = text
                         log.error("peer %s refused the connection: %s", name, text)
-                    if status != Status.REMOVED or self._has_certificate(link, name):       # it stops this node
+                    may_stop_node = status in (Status.REMOVED, Status.WRONG_DISK)
+                    if not may_stop_node or self._has_certificate(link, name):
                         self._on_refused(name, status, text)
                 self._on_lost(name)
             await self._pause(peer, backoff * (0.5 + self._jitter.random()))

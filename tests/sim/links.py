@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from fastkv._core.codes import Opcode, Status
 from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.version import PROTOCOL_VERSION
+from fastkv.wire.introduction import SAME_NAME
 from tests.sim.durability import FRAME_HEADER_BYTES, NEEDS_DURABILITY, check_frame
 
 if TYPE_CHECKING:
@@ -99,6 +100,7 @@ class Links:
         if listener is not None and self._world.network.is_connected(own.node_id, node_id):
             hello = own.node_id, own.machine.disk_number, own.machine.address
             status, text = listener.node.peers.meet(*hello, own.node.peers.introduce(node_id))
+            assert SAME_NAME not in text, f"{node_id} mistakes {own.node_id} for a node of another cluster: {text}"
             if status == Status.OK:
                 status, text = listener.node.peers.handle_hello(*hello)
             if status == Status.OK:

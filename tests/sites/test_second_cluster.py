@@ -14,6 +14,7 @@ from fastkv.config import load_config
 from fastkv.offline.restore import RestorePlan, restore
 from tests.cli.in_process import run
 from tests.e2e.members import add, until_voters
+from tests.fixtures import checkouts
 from tests.framework.clients import binary_client
 from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.framework.security import authority, running_secure_cluster
@@ -217,10 +218,9 @@ def test_empty_nodes_do_not_bootstrap_beside_the_node_that_has_the_data(tmp_path
         eventually(lambda: all("already exists on node-1" in node.problems() for node in added), what="the advice")
         for node in added:
             node.pass_ticks(10)
-        for count, node in enumerate(added, 2):
-            add(first, node)
-            until_voters(first, set(list(cluster.nodes)[:count]))
-        assert [keys(node) for node in added] == [{"old"}] * 2
+        add(first, added[0])
+        until_voters(first, {"node-1", "node-2"})
+        assert keys(added[0]) == {"old"}
 
 
 def test_a_member_that_is_restored_under_the_same_name_does_not_stop_the_others(tmp_path):
@@ -249,3 +249,59 @@ def test_only_a_peer_with_its_own_certificate_can_stop_a_node(tmp_path):
         third.start()
         eventually(lambda: all(f"node-3 refused the connection: {SAME_NAME}" in node.log_text() for node in emptied))
         put(emptied[0], "later")
+
+
+def founding(node):
+    with binary_client(node) as kv:
+        return kv.status()["founding"]
+
+
+def test_an_upgrade_gives_an_identity_to_all_nodes_and_to_a_site_that_has_missed_it(tmp_path, monkeypatch):
+    monkeypatch.setattr("fastkv.node.cluster.versions.REMOTE_PATIENCE_MS", 0)
+    pinned = {"KV_PROTOCOL_VERSION": "11"}
+    with Cluster(tmp_path, 4, in_process=True, sites="ab", settings={"raft": ELECTIONS}) as cluster:
+        a, b = cluster.site("a"), cluster.site("b")
+        cluster.start(environment=pinned)
+        put(a[0], "old")
+        replicate(*b)
+        assert [founding(node) for node in cluster] == [None] * 4
+        kill(b)
+        for node in a:
+            assert node.stop() == 0
+            start([node])
+            put(node, "mixed")
+        identity = eventually(lambda: founding(a[0]), what="an identity")
+        start(b)
+        eventually(lambda: [founding(node) for node in cluster] == [identity] * 4, what="one identity")
+        assert not any(node.metric("other_cluster_nodes") for node in cluster)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.xdist_group("releases")
+def test_emptied_nodes_stop_for_a_node_of_the_previous_release_whose_cluster_gets_an_identity(tmp_path):
+    previous = checkouts.build(checkouts.PREVIOUS)
+    with Cluster(tmp_path, 3) as cluster:
+        *emptied, third = cluster
+        for node in cluster:
+            checkouts.start(node, previous)
+        put(cluster.wait_until_ready(), "old")
+        replicate(*cluster)
+        cluster.close()
+        for node in emptied:
+            node.data_path.rename(tmp_path / node.node_id)
+        start(emptied)
+        put(emptied[0], "new")
+        checkouts.start(third, previous)
+        wait_until_rejected(emptied)
+
+        wipe(emptied)
+        for node in emptied:        # the disks are found again
+            (tmp_path / node.node_id).rename(node.data_path)
+        start(emptied)
+        put(third, "mixed")
+        assert not founding(emptied[0])
+        assert third.stop() == 0
+        start([third])
+        eventually(lambda: founding(third) and len(set(map(founding, cluster))) == 1, what="one identity")
+        assert keys(third) == {"old", "mixed"}

@@ -146,6 +146,12 @@ class Foundings:
         self._accept(node_id, peer)
         return Status.OK, ""
 
+    def refused_disk(self, node_id: str) -> None:
+        """Handle a peer that knows this node with another disk, and whose release reads no introduction."""
+        own = self.introduce(node_id)
+        if own.is_established and own.listing == Listing.ABSENT and node_id not in self._accepted:
+            self._on_stop(_describe_stop(self._raft.node_id, node_id))
+
     def _meet_removed(self, node_id: str, disk: int, peer: Introduction, *, is_same: bool) -> tuple[int, str]:
         epoch = epoch_of(self._raft.log.last_term)
         if is_same and epoch_of(peer.term) > epoch and self._parameters.disk in peer.disks:

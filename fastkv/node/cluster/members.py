@@ -9,7 +9,7 @@ from fastkv.model.capabilities import SITES_MIN_VERSION
 from fastkv.model.sites import DEFAULT_SITE
 from fastkv.node.cluster.foundings import Foundings
 from fastkv.node.cluster.gossip import Gossip
-from fastkv.node.cluster.peer_identities import PeerIdentities
+from fastkv.node.cluster.peer_identities import OTHER_DISK, PeerIdentities
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
@@ -127,6 +127,8 @@ class Members:
             return      # this site may have been promoted meanwhile, so the next HELLO decides
         if status == Status.REMOVED:
             self._on_removed(text if text.startswith(SAME_NAME) else f"rejected by {node_id}: {text}")
+        if status == Status.WRONG_DISK and OTHER_DISK in text:
+            self.foundings.refused_disk(node_id)
         lost = status in (Status.REMOVED, Status.WRONG_DISK)
         if lost or status in (Status.WRONG_ADDRESS, Status.WRONG_CLUSTER, Status.UNSUPPORTED_VERSION):
             self._rejections[node_id] = f"rejected by {node_id}: {text}"

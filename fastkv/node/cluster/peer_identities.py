@@ -9,6 +9,8 @@ accepted for that node ID.
 from fastkv._core.codes import Status
 from fastkv.raft import Member, Membership, RecordDisk
 
+OTHER_DISK = "with another data directory"
+
 
 class PeerIdentities:
     """The identities of the nodes that have connected to this one."""
@@ -55,7 +57,7 @@ class PeerIdentities:
             return Status.WRONG_DISK, f"{node_id} is already the ID of this node; node IDs must be unique"
         if self.is_other_disk(node_id, disk, current) and not confirmed:
             return Status.WRONG_DISK, (
-                f"the cluster knows {node_id} with another data directory. If it was lost, remove the member "
+                f"the cluster knows {node_id} {OTHER_DISK}. If it was lost, remove the member "
                 f"({node_id}) and add it again; if two nodes use this ID, stop one of them"
             )
         member = current.get(node_id)

@@ -126,3 +126,18 @@ def test_a_meeting_is_reported_until_the_node_returns_empty_or_time_has_passed(t
     three.node.raft.ticks += REPORT_MS
     assert not three.node.status().other_clusters
     assert not three.removed
+
+
+def test_a_node_that_gets_a_log_dials_again_where_it_was_accepted_as_empty():
+    published = []
+
+    class Recording(Bench):
+        def _members(self, addresses):
+            published.append(set(addresses))
+
+    bench = Recording(("node-1", "node-2", "node-3"), cluster_version=0)
+    assert bench.node.peers.handle_hello("node-2", 2, "")[0] == Status.OK
+    bench.node.peers.advance_bootstrap()
+    bench.node.raft.awaits_members = False
+    bench.lead(acknowledged=False)
+    assert published[-2:] == [{"node-2"}, {"node-2", "node-3"}]
