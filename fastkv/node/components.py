@@ -29,6 +29,7 @@ from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.node.replication.applier import Applier
 from fastkv.node.replication.catch_up import CatchUpTracker
 from fastkv.node.replication.disk_budget import DiskBudget
+from fastkv.node.replication.feeders import Feeders, FitnessReporter
 from fastkv.node.replication.persistence import Persistence
 from fastkv.node.replication.raft_io import RaftReceiver, RaftSender
 from fastkv.node.replication.relay import Relay
@@ -133,9 +134,6 @@ class Components:
     def _create_replication(
         self, parameters: NodeParameters, raft: Raft, machine: StateMachine, store: Store, host: Host
     ) -> None:
-        self.relay = Relay(raft, host.transport, self.gossip)
-        self.sender = RaftSender(raft, host.transport, self.staleness, self.relay)
-        self.persistence = Persistence(raft, self.log, self.sender)
         self.installer = SnapshotInstaller(
             raft, machine, store, self.log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
         )
@@ -144,10 +142,17 @@ class Components:
             on_membership=self._membership_committed, on_auth_change=self.auth_changed,
             on_shard_change=self._shard_changed,
         )  # fmt: skip
-        self.snapshots = SnapshotServer(store, host.transport.send, parameters, machine.checkpointer.flush)
+        self.snapshots = SnapshotServer(
+            store, host.transport.send, parameters, machine.checkpointer.flush, lambda: machine.applied_index
+        )
         self.snapshots.epoch = self._applied_epoch
         self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
         self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness, self.fetch)
+        self.relay = Relay(raft, host.transport)
+        self.feeders = Feeders(parameters, raft, host.transport, self.gossip)
+        fitness = FitnessReporter(raft, self.log, self.fetch, self.installer, self.snapshots)
+        self.sender = RaftSender(raft, host.transport, self.staleness, self.relay, fitness)
+        self.persistence = Persistence(raft, self.log, self.sender)
         self.catch_up = CatchUpTracker(parameters, raft)
 
     def _create_redis_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:

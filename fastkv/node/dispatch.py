@@ -5,7 +5,16 @@ from typing import Final
 from fastkv._core.codes import Opcode, Status
 from fastkv.node.node import Node
 from fastkv.wire.commands import decode_execute
-from fastkv.wire.peer import RELAY_TO, decode_append, decode_forward, decode_raft, decode_relay, encode_no_snapshot
+from fastkv.wire.peer import (
+    RELAY_FROM,
+    RELAY_REFERENCE,
+    RELAY_TO,
+    decode_append,
+    decode_forward,
+    decode_raft,
+    decode_relay,
+    encode_no_snapshot,
+)
 
 _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)
@@ -37,11 +46,21 @@ def handle_frame(
 
 
 def _handle_relay(node: Node, node_id: str, code: int, body: bytes, is_alone: bool) -> None:
-    node_ids, entries = decode_relay(code, body)
-    if code == RELAY_TO:
-        node.parts.relay.pass_on(node_id, node_ids, entries)
-        node.parts.sender.flush()
-    handle_frame(node, node_id if code == RELAY_TO else node_ids[0], _APPEND, 0, 0, entries, is_alone)
+    parts = node.parts
+    node_ids, rest = decode_relay(code, body)
+    if code == RELAY_FROM:
+        handle_frame(node, node_ids[0], _APPEND, 0, 0, rest, is_alone)
+    elif code == RELAY_TO:
+        parts.relay.pass_on(node_id, node_ids, rest)
+        parts.sender.flush()
+        handle_frame(node, node_id, _APPEND, 0, 0, rest, is_alone)
+    elif code == RELAY_REFERENCE:
+        if not parts.installer.restarting:
+            parts.relay.complete(node_id, node_ids[0], rest)
+            parts.sender.flush()
+    else:
+        parts.receiver.receive_notice(decode_raft(node_id, node.raft.node_id, rest), node_ids[0])
+        node.ingress.request_wake()
 
 
 def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:

@@ -67,6 +67,9 @@ class Maintenance:
         parts = self._parts
         parts.snapshots.tick(passed)
         parts.fetch.tick(passed)
+        if not parts.raft.restoring:
+            parts.fetch.note_commit(parts.raft.commit_index)
+        parts.feeders.update()
         if parts.installer.busy:        # it may be waiting for a checkpoint, or for free space
             parts.ingress.request_wake()
         parts.readiness.update()

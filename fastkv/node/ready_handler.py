@@ -23,6 +23,7 @@ class ReadyHandler:
             parts.members.changed()
         if ready.membership is not None or ready.leadership is not None:
             parts.follow_epoch()
+            parts.feeders.update()
         if parts.long_work.appended(ready.segments):        # a slow follower applies it in this same iteration
             self._peers.broadcast_status()
             parts.sender.flush()
@@ -42,10 +43,12 @@ class ReadyHandler:
             self._fetch_snapshot(ready.snapshot_wanted)
 
     def _fetch_snapshot(self, min_index: int) -> None:
-        """Start or update a fetch. It prefers this node's own site, and then the followers."""
+        """Start or update a fetch. Without a feeder, it prefers this node's own site, and then the followers."""
         raft, remote = self._parts.raft, self._parts.sites.remote_peers
         sources = [*(peer for peer in raft.peers if peer != raft.leader), raft.leader]
         sources.sort(key=remote.__contains__)
+        if self._parts.receiver.feeder and not raft.restoring:      # no notice tells a restoring node of a new feeder
+            sources = [self._parts.receiver.feeder]
         self._parts.fetch.elected = raft.leader if raft.vote == raft.leader else ""
         self._parts.fetch.start(min_index, sources[-1], sources[:-1])
 

@@ -7,7 +7,7 @@ from fastkv.model.raft_log_types import Segment
 from fastkv.raft import conf_change, leader_transfer, quorum, snapshots
 from fastkv.raft.leader_state import LeaderState
 from fastkv.raft.messages import APPEND, HEARTBEAT, READ_INDEX_REPLY, Message
-from fastkv.raft.progress import NEEDS_SNAPSHOT, PROBE, REPLICATE, Progress
+from fastkv.raft.progress import FETCHING, NEEDS_SNAPSHOT, PROBE, REPLICATE, Progress
 from fastkv.raft.types import LEADER
 from fastkv.support.invariants import InvariantViolation
 
@@ -82,11 +82,41 @@ def tick(raft: Raft, state: LeaderState) -> None:
 
 def _release_committed(raft: Raft, state: LeaderState) -> None:
     """Send the committed entries to the learners in other sites."""
-    if state.released_index < raft.commit_index and len(state.prompt_peers) < len(raft.peers):
-        state.released_index = raft.commit_index
-        for peer in raft.peers:
-            if state.progress[peer].is_remote_learner:
-                send_entries(raft, state, peer)
+    state.released_index = raft.commit_index
+    for peer in state.remote_learners:
+        send_entries(raft, state, peer)
+
+
+def set_feeder(state: LeaderState, peer: str, feeder: str) -> None:
+    """Let a learner in another site be supplied by a neighbour, or by the leader if `feeder` is empty."""
+    progress = state.progress[peer]
+    if progress.feeder != feeder:
+        progress.feeder = feeder
+        progress.become_probe()     # what is in flight on the previous route may be lost or overtaken
+        _order_remote_learners(state)
+
+
+def _order_remote_learners(state: LeaderState) -> None:
+    learners = [peer for peer, progress in state.progress.items() if progress.is_remote_learner]
+    state.remote_learners = sorted(learners, key=lambda peer: state.progress[peer].feeder)
+
+
+def _last_for_remote_learner(state: LeaderState, progress: Progress) -> int:
+    """Return the last entry that a learner in another site may be sent. Its probes are empty, to spare the line."""
+    if progress.state != REPLICATE or progress.awaits_feeder or progress.fitness == FETCHING:
+        return 0
+    if not progress.feeder:
+        return state.released_index
+    feeder = state.progress[progress.feeder]
+    return min(state.released_index, feeder.next - 1 if feeder.state == REPLICATE else feeder.match)
+
+
+def _base_for(raft: Raft, state: LeaderState, progress: Progress) -> int:
+    """Return the last entry that a follower can get only in a snapshot. A probe needs no entries from a feeder."""
+    if progress.feeder and progress.state != PROBE:
+        feeder = state.progress[progress.feeder]
+        return max(raft.log.base_index, min(feeder.base_index, feeder.match))
+    return raft.log.base_index
 
 
 def _tick_deferred(raft: Raft, state: LeaderState) -> None:
@@ -244,12 +274,12 @@ def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool 
     budget = parameters.max_append_bytes
     if peer in state.deferred.entries or (progress.state == PROBE and progress.probing):
         return
-    last = state.released_index if progress.is_remote_learner else raft.log.last_index
+    last = _last_for_remote_learner(state, progress) if progress.is_remote_learner else raft.log.last_index
     while progress.inflight_bytes < parameters.max_inflight_bytes:
         first = progress.next
-        if first <= raft.log.base_index:
+        if first <= _base_for(raft, state, progress):
             if progress.state != NEEDS_SNAPSHOT:       # otherwise each heartbeat reply repeats the notice
-                _needs_snapshot(raft, progress, peer)
+                _needs_snapshot(raft, state, peer)
             return
         if first > last and not even_empty:
             return
@@ -268,9 +298,13 @@ def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool 
             return
 
 
-def _needs_snapshot(raft: Raft, progress: Progress, peer: str) -> None:
+def _needs_snapshot(raft: Raft, state: LeaderState, peer: str) -> None:
+    """Tell a follower to fetch a snapshot. One that is fed waits until its feeder can make that snapshot."""
+    progress = state.progress[peer]
     progress.require_snapshot()
-    snapshots.send_snapshot_required(raft, peer)
+    index = _base_for(raft, state, progress)
+    if not progress.awaits_feeder and (not progress.feeder or state.progress[progress.feeder].match >= index):
+        snapshots.send_snapshot_required(raft, peer, index)
 
 
 def _send_append(raft: Raft, peer: str, prev_index: int, segments: list[Segment]) -> None:
@@ -333,9 +367,12 @@ def handle_heartbeat_reply(raft: Raft, message: Message) -> None:
         return
     progress.check_due = False
     progress.has_replied_behind = not caught_up(state, message.frm)
-    if progress.next <= raft.log.base_index:
-        _needs_snapshot(raft, progress, message.frm)
-    elif progress.state == PROBE or (progress.state == REPLICATE and _may_have_lost_entries(raft, progress)):
+    if progress.is_remote_learner:
+        progress.fitness = message.hint_term
+        progress.base_index, progress.commit_index = message.low_water, message.commit
+    if progress.next <= _base_for(raft, state, progress):
+        _needs_snapshot(raft, state, message.frm)
+    elif progress.state != REPLICATE or _may_have_lost_entries(raft, progress):
         # A probe or pipelined entries are unacknowledged: they may be in flight, or they or the reply may be lost. An
         # empty APPEND finds out. It is acknowledged if all earlier entries arrived, and rejected otherwise.
         _send_append(raft, message.frm, progress.next - 1, [])
@@ -343,7 +380,7 @@ def handle_heartbeat_reply(raft: Raft, message: Message) -> None:
 
 def _may_have_lost_entries(raft: Raft, progress: Progress) -> bool:
     if progress.is_remote_learner and raft.ticks - progress.last_sent_tick <= raft.parameters.heartbeat_ticks:
-        return False        # that batch finds out too, and a check could overtake it if it is relayed
+        return False        # that batch finds out too
     return progress.match < progress.next - 1
 
 
@@ -433,6 +470,15 @@ def _classify_peers(raft: Raft, state: LeaderState) -> None:
     for peer, progress in state.progress.items():
         progress.is_remote = raft.membership.is_remote(raft.node_id, peer)
         progress.is_remote_learner = progress.is_remote and not raft.membership.votes(peer)
+    for peer, progress in state.progress.items():
+        feeder = state.progress.get(progress.feeder)
+        if not progress.is_remote_learner:
+            progress.awaits_feeder = False
+            set_feeder(state, peer, "")
+        elif progress.feeder and (feeder is None or not feeder.is_remote_learner):
+            progress.awaits_feeder = True
+            set_feeder(state, peer, "")
+    _order_remote_learners(state)
     state.prompt_peers = tuple([peer for peer in raft.peers if not state.progress[peer].is_remote_learner])
     voters = raft.membership.voters
     is_usual = raft.node_id in voters and not raft.membership.outgoing

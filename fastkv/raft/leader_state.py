@@ -62,6 +62,7 @@ class LeaderState:
         "prompt_peers",
         "reads",
         "released_index",
+        "remote_learners",
         "replicate_due",
         "since_heartbeat",
         "since_quorum_check",
@@ -80,8 +81,10 @@ class LeaderState:
         """The other voters, if this leader is one of a single set of voters. They decide nearly every commit."""
         self.prompt_peers = tuple(self.progress)
         """All peers but the learners in other sites."""
+        self.remote_learners: list[str] = []
+        """Those learners, each feeder before the learners that it feeds."""
         self.released_index = 0
-        """Those learners may be sent the entries up to this one."""
+        """They may be sent the entries up to this one."""
         self.uncommitted = Uncommitted()
         self.replicate_due = False
         """Whether the next Ready must check for entries to send to followers."""

@@ -9,11 +9,11 @@ Kinds are plain ints, so dispatch is one table lookup. The meaning of a field de
 | APPEND | the entry before `segments` | the leader's | | |
 | APPEND_REPLY | last durable matching entry; if rejected, the APPEND's `index` | | where to probe next | |
 | HEARTBEAT | the receiver's last entry known to match | the leader's | see `staleness` | the latest read round |
-| HEARTBEAT_REPLY | the follower's last index | | the granted leader lease in ns | the acknowledged round |
+| HEARTBEAT_REPLY | the follower's last index | see `feeders` | the leader lease in ns | the acknowledged round |
 | READ_INDEX | unused; the receiver sets `reject` to exclude the sender from the quorum | | | the request's context |
 | READ_INDEX_REPLY | the read index | the leader's | | the request's context |
 | TIMEOUT_NOW | | | | the caller-defined reason for the transfer |
-| SNAPSHOT | the sender's last compacted entry | | | |
+| SNAPSHOT | the last compacted entry, of the sender or the feeder | | | |
 """
 
 from typing import Final

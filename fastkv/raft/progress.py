@@ -14,13 +14,23 @@ PROBE: Final = 0
 REPLICATE: Final = 1
 NEEDS_SNAPSHOT: Final = 2
 
+# What a learner in another site reports about its fitness to be that site's feeder.
+NOT_REPORTED: Final = -1
+CANNOT_RELAY: Final = 0
+"""Its release has no feeders. It can be fed entries, but chooses the source of a snapshot itself."""
+UNFIT: Final = 1
+FIT: Final = 2
+FETCHING: Final = 3
+"""It is fit, and is receiving a snapshot. Entries would only compete with that."""
+
 
 class Progress:
     """The replication state of one follower during one leader's term."""
 
     __slots__ = (
-        "_inflight", "check_due", "has_replied_behind", "inflight_bytes", "is_remote", "is_remote_learner",
-        "last_active_tick", "last_busy_tick", "last_sent_tick", "match", "next", "probing", "state",
+        "_inflight", "awaits_feeder", "base_index", "check_due", "commit_index", "feeder", "fitness",
+        "has_replied_behind", "inflight_bytes", "is_remote", "is_remote_learner", "last_active_tick", "last_busy_tick",
+        "last_sent_tick", "match", "next", "probing", "state",
     )  # fmt: skip
 
     def __init__(self, next_index: int, now: int) -> None:
@@ -45,6 +55,13 @@ class Progress:
         """Whether the follower is in another site than the leader."""
         self.is_remote_learner = False
         """Whether no request waits for it either. It then gets only committed entries, in one batch per heartbeat."""
+        self.feeder = ""
+        """The learner of its site from whose log and snapshot it is supplied; empty if the leader supplies it."""
+        self.awaits_feeder = False
+        """Whether that is undecided. It is only probed meanwhile."""
+        # From the latest heartbeat reply of a learner in another site.
+        self.fitness = NOT_REPORTED
+        self.base_index = self.commit_index = 0
         self.inflight_bytes = 0
         self._inflight: deque[tuple[int, int]] = deque()
 

@@ -16,14 +16,10 @@ if TYPE_CHECKING:
     from fastkv.raft.raft import Raft
 
 
-def send_snapshot_required(raft: Raft, peer: str) -> None:
-    """Tell `peer` that it needs a snapshot at or after the base of the leader's log."""
-    raft.send(
-        Message(
-            SNAPSHOT, raft.node_id, peer, raft.term, index=raft.log.base_index, log_term=raft.log.base_term,
-            low_water=raft.low_water,
-        )
-    )
+def send_snapshot_required(raft: Raft, peer: str, index: int) -> None:
+    """Tell `peer` that it needs a snapshot at or after `index`, which is in the leader's log or is its base."""
+    term = raft.log.term(index) or 0
+    raft.send(Message(SNAPSHOT, raft.node_id, peer, raft.term, index=index, log_term=term, low_water=raft.low_water))
 
 
 def handle_snapshot(raft: Raft, message: Message) -> None:

@@ -2,6 +2,9 @@
 
 The node fetches the segment with its oldest revision, and then the one before that, so its history is contiguous at
 every moment, and a restart simply continues. It serves requests meanwhile; only readers of the missing changes wait.
+
+Another site is asked last, and only while this node keeps up with the log, which needs the line more urgently. If
+several nodes of a site lack a segment, the first by name fetches it, and the others wait to copy it from that node.
 """
 
 import asyncio
@@ -23,10 +26,18 @@ PATIENCE_S = 10.0
 """How long to wait for a peer that has not replied or not yet applied the revision."""
 MAX_COUNTED_S = 2.0
 """One attempt uses up no more of the patience than this, because this node may have been paused."""
+REMOTE_TIMEOUT_S = 60.0
+"""How long a part may take from another site. Requesting it again would only add to the line's load."""
+MAX_LAG_MS = 1000
+"""A node that lags by more requests nothing from another site."""
 
 
 class _NotNow(Exception):
     """The peer may have the segment later."""
+
+
+class _Postponed(Exception):
+    """The segment must not cross the line between the sites now. Waiting for that uses up no patience."""
 
 
 class HistoryTransfer:
@@ -74,6 +85,8 @@ class HistoryTransfer:
                 try:
                     if not await self._fetch_from_any(files):
                         break
+                except _Postponed:
+                    await asyncio.sleep(RETRY_S)
                 except _NotNow:
                     await asyncio.sleep(RETRY_S)
                     waited_s += min(loop.time() - began_s, MAX_COUNTED_S)
@@ -98,16 +111,25 @@ class HistoryTransfer:
         is_known = bool(leader) and len(linked) >= (self._count_peers() + 1) // 2
         if self._source and self._source not in linked:
             is_known = False
-        for peer in sorted(linked, key=lambda peer: (peer != self._source, peer == leader)):
+        remote, awaits_neighbour = self._node.sites.remote_peers, False
+        for peer in sorted(linked, key=lambda peer: (peer in remote, peer != self._source, peer == leader)):
+            if peer in remote and (awaits_neighbour or self._lags()):
+                raise _Postponed
             try:
                 if await self._fetch(files, peer):
                     return True
+            except _Postponed:
+                awaits_neighbour = True
             except _NotNow:
-                if peer == self._source or self._peers.is_responsive(peer):
+                if peer == self._source or peer in remote or self._peers.is_responsive(peer):
                     is_known = False
         if not is_known:
             raise _NotNow
         return False
+
+    def _lags(self) -> bool:
+        report = self._node.sites.report()
+        return report is not None and (report.age_ms is None or report.age_ms > MAX_LAG_MS)
 
     async def _fetch(self, files: HistoryFiles, peer: str) -> bool:
         revision = files.oldest
@@ -131,9 +153,12 @@ class HistoryTransfer:
         return files.oldest < revision
 
     async def _request_part(self, peer: str, revision: int, offset: int) -> SegmentPart | None:
-        reply = await self._peers.ask(peer, ReadHistory(revision, offset))
+        is_slow = peer in self._node.sites.remote_peers and self._peers.is_responsive(peer)
+        reply = await self._peers.ask(peer, ReadHistory(revision, offset), REMOTE_TIMEOUT_S if is_slow else None)
         if reply is None or reply.status == Status.FUTURE_REVISION:
             raise _NotNow
+        if reply.status == Status.OVERLOADED:
+            raise _Postponed
         return SegmentPart(*decode_history_part(reply.body)) if reply.status == Status.OK else None
 
     async def _serve(self, peer: str, request: ReadHistory) -> PeerReply:
@@ -144,8 +169,15 @@ class HistoryTransfer:
             self._history.flush()
         if request.revision > files.last:
             return PeerReply(Status.FUTURE_REVISION)
+        if request.revision <= files.oldest and self._fetches_for(peer):
+            return PeerReply(Status.OVERLOADED)
         part = await _result_of(lambda done: files.read_part(request.revision, request.offset, PART_BYTES, done))
         return PeerReply(Status.COMPACTED) if part is None else PeerReply(Status.OK, encode_history_part(*part))
+
+    def _fetches_for(self, peer: str) -> bool:
+        """Return whether a peer should wait for the history that this node is fetching, to spare the line."""
+        remote = self._node.sites.remote_peers
+        return self._history.is_filling and bool(remote) and peer not in remote and self._node.status().node_id < peer
 
 
 async def _result_of(start: Callable[[Callable[[Any], object]], None]) -> Any:

@@ -24,10 +24,17 @@ _encode_raft: Final = encode_raft
 _parse_raft: Final = parse_raft
 
 FORWARD_HEADER: Final = struct.Struct("<IIQ")
+REFERENCE_HEADER: Final = struct.Struct("<QQ")
+
+# The codes of a RELAY frame.
 RELAY_TO: Final = 0
-"""The code of a RELAY frame from the leader. It names the other receivers."""
+"""An APPEND from a leader of protocol version 11. It names the other receivers."""
 RELAY_FROM: Final = 1
-"""The code of one that was passed on. It names the leader."""
+"""An APPEND that was passed on. It names the leader."""
+RELAY_REFERENCE: Final = 2
+"""An APPEND without its entries, for the feeder to complete. It names the receiver."""
+RELAY_SOURCE: Final = 3
+"""A SNAPSHOT message. It names the feeder from which to fetch the snapshot."""
 
 
 def encode_message(message: Message) -> bytes:
@@ -60,23 +67,41 @@ def decode_raft(sender: str, receiver: str, body: bytes) -> Message:
     )
 
 
-def append_body(frame: bytes) -> bytes:
-    """Return the body of an encoded APPEND."""
+def frame_body(frame: bytes) -> bytes:
+    """Return the body of an encoded frame."""
     return frame[FRAME_HEADER_BYTES:]
 
 
 def encode_relay(code: int, node_ids: list[str], body: bytes) -> bytes:
-    """Encode the body of an APPEND as a RELAY frame."""
+    """Encode a RELAY frame."""
     return encode_frame(Opcode.RELAY, 0, code, 0, b"%b\n%b" % (",".join(node_ids).encode(), body))
 
 
 def decode_relay(code: int, body: bytes) -> tuple[list[str], bytes]:
-    """Return the node IDs and the APPEND body in a RELAY body. Raises ValueError if it is invalid."""
+    """Return the node IDs and the message in a RELAY body. Raises ValueError if it is invalid."""
     names, _, rest = body.partition(b"\n")
     node_ids = names.decode().split(",")
-    if not rest or not all(node_ids) or code not in (RELAY_TO, RELAY_FROM) or (code == RELAY_FROM and node_ids[1:]):
-        raise ValueError("invalid RELAY frame: expected node IDs, a line break and an APPEND body")
+    if not rest or not all(node_ids) or code > RELAY_SOURCE or (code != RELAY_TO and node_ids[1:]):
+        raise ValueError("invalid RELAY frame: expected node IDs, a line break and a message")
     return node_ids, rest
+
+
+def encode_reference(message: Message) -> bytes:
+    """Encode an APPEND as a RELAY frame that has the index and term of the last entry instead of the entries."""
+    last_index, last_term = message.index, message.log_term
+    if message.segments:
+        last_index, last_term = message.segments[-1].last_index, message.segments[-1].term
+    empty = _encode_append(message.term, message.index, message.log_term, message.commit, message.low_water, 0, [])
+    return encode_relay(RELAY_REFERENCE, [message.to], REFERENCE_HEADER.pack(last_index, last_term) + frame_body(empty))
+
+
+def decode_reference(sender: str, receiver: str, body: bytes) -> tuple[Message, int, int]:
+    """Decode a reference into an empty APPEND, and the last entry's index and term. Raises ValueError if invalid."""
+    message = decode_append(sender, receiver, body[REFERENCE_HEADER.size :])
+    last_index, last_term = REFERENCE_HEADER.unpack_from(body)
+    if message.segments or last_index < message.index:
+        raise ValueError(f"invalid reference to the entries after {message.index} up to {last_index}")
+    return message, last_index, last_term
 
 
 def encode_forward(forward_id: int, batch: EntryBatch, stamp: int = 0) -> bytes:

@@ -2,12 +2,23 @@
 
 import asyncio
 import threading
-from collections.abc import Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Any, Self
 
 from fastkv.chaos.injection.proxy import BLOCKED, PASS, Links, Pipe, Rule
 from fastkv.chaos.local.node import Node
+
+
+@dataclass
+class Line:
+    """A bandwidth that all traffic from one group of nodes to another shares."""
+
+    sources: Collection[str]
+    targets: Collection[str]
+    bytes_per_s: int
+    crossed_bytes: int = 0
 
 
 class Network(Links):
@@ -18,6 +29,7 @@ class Network(Links):
         self.bytes_per_s: dict[int, int] = {}
         """The bandwidth that all connections to a node's own port share. Replies are not slowed."""
         self._free_at: dict[int, float] = {}
+        self.line: Line | None = None
 
     def __enter__(self) -> Self:
         self._loop = asyncio.new_event_loop()
@@ -36,11 +48,16 @@ class Network(Links):
         asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
     def receive(self, pipe: Pipe, data: bytes) -> None:
-        if (port := pipe.receiver.transport.get_extra_info("peername")[1]) not in self.bytes_per_s:
+        if (line := self.line) and pipe.source in line.sources and pipe.target in line.targets:
+            line.crossed_bytes += len(data)
+            port, bytes_per_s = 0, line.bytes_per_s
+        elif (port := pipe.receiver.transport.get_extra_info("peername")[1]) in self.bytes_per_s:
+            bytes_per_s = self.bytes_per_s[port]
+        else:
             return super().receive(pipe, data)
         # A late wake-up is made up for, so that a busy machine does not lower the rate.
         begins_at = max(self._free_at.get(port, 0), self._loop.time() - 0.1)
-        self._free_at[port] = begins_at + len(data) / self.bytes_per_s[port]
+        self._free_at[port] = begins_at + len(data) / bytes_per_s
         pipe.sender.transport.max_size = 64 << 10       # of one read
         pipe.sender.throttle(True)      # until the delivery, so that the sender's socket fills up
         self._loop.call_at(self._free_at[port], pipe.receive, data)

@@ -408,6 +408,10 @@ PEER_MESSAGES = {
     "relay": Decoder(
         lambda data: peer.decode_relay(peer.RELAY_TO, data), [body_of(peer.encode_relay(0, ["a", "b"], b"entries"))]
     ),
+    "reference": Decoder(
+        lambda data: peer.decode_reference("node-1", "node-2", data),
+        [peer.decode_relay(peer.RELAY_REFERENCE, body_of(peer.encode_reference(APPEND)))[1]],
+    ),
     "results": Decoder(count_results, [bytes(32), struct.pack("<HBBIQ", 0, 0, 0, 3, 9) + b"abc"]),
     "publish": Decoder(peer.decode_publish, [body_of(peer.encode_publish(b"news", b"hello"))]),
     "gap report": Decoder(

@@ -5,12 +5,13 @@ from collections.abc import Callable
 from fastkv.model.sites import epoch_of
 from fastkv.node.cluster.members import Members
 from fastkv.node.interfaces import Transport
+from fastkv.node.replication.feeders import FitnessReporter
 from fastkv.node.replication.relay import Relay
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher
 from fastkv.node.requests.staleness import StalenessTracker
-from fastkv.raft import Message, Raft
-from fastkv.raft.messages import APPEND, HEARTBEAT, QUORUM_KINDS, READ_INDEX
+from fastkv.raft import LEARNER, Message, Raft
+from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, QUORUM_KINDS, READ_INDEX, SNAPSHOT
 from fastkv.storage.interfaces import LogStore
 from fastkv.wire.peer import encode_message
 
@@ -33,6 +34,8 @@ class RaftReceiver:
         self._installer = installer
         self._staleness = staleness
         self._fetch = fetch
+        self.feeder = ""
+        """The source that the latest SNAPSHOT message has named; empty if this node may choose."""
 
     def note_term(self, term: int) -> None:
         """Pass on the term in a peer's status. A site without a leader learns of a promotion in this way too."""
@@ -42,6 +45,12 @@ class RaftReceiver:
     def _postpones(self, term: int) -> bool:
         """Return whether a new epoch must wait for a snapshot of the old one, which must not replace its entries."""
         return epoch_of(term) > epoch_of(self._raft.term) and (self._installer.busy or self._fetch.is_finishing)
+
+    def receive_notice(self, message: Message, feeder: str) -> None:
+        """Pass on a SNAPSHOT message that names the snapshot's source."""
+        self.receive(message)
+        if message.term == self._raft.term:
+            self.feeder = feeder
 
     def receive(self, message: Message) -> None:
         """Pass a peer's message to Raft, unless it must be dropped."""
@@ -58,6 +67,8 @@ class RaftReceiver:
             self._staleness.on_heartbeat(message)
         elif message.kind == APPEND and message.term >= self._raft.term:
             self._staleness.on_leader_message()
+        elif message.kind == SNAPSHOT and message.term >= self._raft.term:
+            self.feeder = ""
         if not self._installer.restarting:
             self._raft.step(message)
 
@@ -65,9 +76,11 @@ class RaftReceiver:
 class RaftSender:
     """Passes Raft's messages to the transport."""
 
-    def __init__(self, raft: Raft, transport: Transport, staleness: StalenessTracker, relay: Relay) -> None:
+    def __init__(
+        self, raft: Raft, transport: Transport, staleness: StalenessTracker, relay: Relay, fitness: FitnessReporter
+    ) -> None:
         self._raft, self._staleness, self._send = raft, staleness, transport.send
-        self._relay = relay
+        self._relay, self._fitness = relay, fitness
         self.flush: Callable[[], None] = transport.flush
         """The transport's, without a lookup by name."""
 
@@ -76,10 +89,11 @@ class RaftSender:
         for message in messages:
             if message.kind == HEARTBEAT:
                 self._staleness.stamp(message)
-            if not (message.segments and self._relay.hold(message)):
-                self._send(message.to, encode_message(message))
-        if self._relay.held:
-            self._relay.send_held()
+            elif message.kind == HEARTBEAT_REPLY and self._raft.role == LEARNER:
+                self._fitness.stamp(message)
+            elif self._relay.divert(message):
+                continue
+            self._send(message.to, encode_message(message))
 
     def send_early(self) -> None:
         """Send the `send_now` messages without an iteration. A heartbeat or its reply usually needs nothing more."""

@@ -4,6 +4,9 @@ The node that needs a snapshot requests it chunk by chunk, so it controls the so
 serving node only keeps the last requested snapshot open. The leader is tried last, because it is the busiest. A member
 that does not respond, or has no suitable snapshot, is skipped. No two members have the same snapshot, so once bytes
 have arrived, their source is given time to recover from a stall, unless it is known to be down.
+
+Chunks that are overdue may only be waiting behind other traffic. So the node first requests just their last byte, which
+arrives after them unless they were lost.
 """
 
 import logging
@@ -44,7 +47,7 @@ MIN_FULL_TIMEOUTS, MAX_FULL_TIMEOUTS = 8, 256
 
 
 class SnapshotServer:
-    """Serves this node's snapshots to its peers. `flush` requests a checkpoint, and reports its end."""
+    """Serves this node's snapshots to its peers. `flush` checkpoints up to `applied_index()`, and reports its end."""
 
     def __init__(
         self,
@@ -52,8 +55,9 @@ class SnapshotServer:
         send: Send,
         parameters: NodeParameters,
         flush: Flush = lambda done: done(None),
+        applied_index: Callable[[], int] = int,
     ) -> None:
-        self._flush = flush
+        self._flush, self._applied_index = flush, applied_index
         self._store = store
         self._send = send
         self._chunk_bytes = parameters.snapshot_chunk_bytes
@@ -63,10 +67,15 @@ class SnapshotServer:
         self._has_all: dict[str, bool] = {}
         """For each receiver of the open snapshot, whether it has been sent the last chunk."""
         self._creating = False
-        self._unused_ticks = 0
+        self._unused_ticks = self._failed_ticks = 0
         self.sent_bytes = 0
         self.epoch = 0
         """That of the applied state. A snapshot of an earlier epoch is not offered."""
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a snapshot could not be created recently."""
+        return self._failed_ticks > 0
 
     def handle_request(self, node_id: str, body: bytes) -> None:
         """Handle a request for a chunk. Raise ValueError if the body is malformed."""
@@ -75,7 +84,7 @@ class SnapshotServer:
         self._unused_ticks = 0
         if snapshot is not None and self._matches(snapshot.info, request):
             self._serve(node_id, snapshot, request)
-        elif request.index or self._store.meta.applied_index < request.min_index:
+        elif request.index or max(self._store.meta.applied_index, self._applied_index()) < request.min_index:
             self._send(node_id, encode_no_snapshot(Status.KEY_NOT_FOUND))
         else:
             self._waiting[node_id] = request        # only a node's latest request counts
@@ -91,6 +100,7 @@ class SnapshotServer:
 
     def _on_created(self, snapshot: Snapshot | None, error: BaseException | None) -> None:
         self._creating = False
+        self._failed_ticks = 0 if error is None else SILENT_TIMEOUTS * self._timeout_ticks
         if error is not None:
             log.warning("cannot create a snapshot for %s: %s", " and ".join(self._waiting), error)
         waiting, self._waiting = self._waiting, {}
@@ -131,6 +141,7 @@ class SnapshotServer:
     def tick(self, passed: int = 1) -> None:
         """Advance the clock, and close a snapshot that is no longer requested."""
         self._unused_ticks += passed
+        self._failed_ticks = max(0, self._failed_ticks - passed)
         timeouts = KEEP_OPEN_TIMEOUTS if all(self._has_all.values()) else SILENT_TIMEOUTS
         if self._unused_ticks > timeouts * self._timeout_ticks:
             self.close()
@@ -173,6 +184,8 @@ class SnapshotFetcher:
         """Since the last chunk or retry."""
         self._stalled_ticks = 0
         """Since the last chunk."""
+        self._is_checking = False
+        """Whether the last byte of the overdue chunks has been requested."""
         self._fetch_ticks = 0
         """Since this snapshot was first requested."""
         self._finishing = False
@@ -198,6 +211,16 @@ class SnapshotFetcher:
     def is_finishing(self) -> bool:
         """Whether all bytes have arrived, and are being verified."""
         return self._finishing
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a source has begun to send a snapshot, and has not stalled for long."""
+        return self._info is not None and self._stalled_ticks < MIN_STALL_TIMEOUTS * self._timeout_ticks
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the last chunk did not fit the disk."""
+        return self._is_full
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -237,6 +260,12 @@ class SnapshotFetcher:
         self._sources.clear()
         self._is_full, self._newer_index = False, 0
         self._finishing = False
+
+    def note_commit(self, index: int) -> None:
+        """Stop a fetch that is not needed any more, because another leader or feeder still had the entries."""
+        if self.active and not self._finishing and index >= self._min_index:
+            log.info("stopped fetching a snapshot: the log has caught up with entry %d", self._min_index)
+            self.cancel()
 
     def peer_lost(self, node_id: str) -> None:
         """Handle a broken link: request what it has lost, or switch to another source if no transfer has begun."""
@@ -283,7 +312,18 @@ class SnapshotFetcher:
             if self._stalled_ticks >= self._max_stalled_ticks:
                 self._next_source()
             else:
-                self._restart_requests()        # a frame may be lost
+                self._check_for_loss()
+
+    def _check_for_loss(self) -> None:
+        info, incoming = self._info, self._incoming
+        assert info is not None
+        assert incoming is not None
+        if self._requested_offset == incoming.offset or self._is_full:
+            self._restart_requests()
+            return
+        self._silent_ticks, self._is_checking = 0, True
+        request = SnapshotRequest(self._min_index, info.applied_index, info.checksum, self._requested_offset - 1, 1)
+        self._send(self._sources[0], encode_snapshot_request(request))
 
     @property
     def _max_stalled_ticks(self) -> int:
@@ -308,16 +348,24 @@ class SnapshotFetcher:
                 self.attempts.fail("the source of the previous one had stopped sending it")
                 self._reset()          # the source no longer has this snapshot, but may have a newer one
                 self._restart_requests()
-            else:
+            elif len(self._sources) > 1:        # otherwise `tick` asks again
                 self._next_source()
+        elif len(chunk.data) == 1 and chunk.offset != self.progress[0]:
+            self._handle_check(chunk)
         elif self._accept_chunk(node_id, chunk):
             self._write_chunk(chunk)
 
     # -- internals -----------------------------------------------------------------------------------------------------
 
+    def _handle_check(self, last_byte: SnapshotChunk) -> None:
+        """Request the chunks again that should have arrived before this byte, once for any number of checks."""
+        self._stalled_ticks = 0
+        if self._is_checking and last_byte.offset > self.progress[0]:
+            self._restart_requests()
+
     def _restart_requests(self) -> None:
         """Request any snapshot from the current source, or the rest of the one in progress."""
-        self._silent_ticks = 0
+        self._silent_ticks, self._is_checking = 0, False
         if self._info is None:
             self._request_first_chunk()
         else:

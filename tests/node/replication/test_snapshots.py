@@ -161,7 +161,7 @@ def test_a_lost_frame_is_requested_again_from_the_same_node() -> None:
     for _ in range(MIN_STALL_TIMEOUTS - 1):
         links.frames.clear()
         links.fetch.tick(TIMEOUT_TICKS)
-        assert [to for to, _ in links.asked()] == ["b"] * 3, "another's would be another copy"
+        assert [to for to, _ in links.asked()] == ["b"], "another's would be another copy"
     links.frames.clear()
     for _ in range(TIMEOUT_TICKS):
         links.fetch.tick()
@@ -292,7 +292,28 @@ def test_a_repeated_request_changes_nothing_and_neither_does_a_new_leader() -> N
     links.frames.clear()
     links.fetch.start(6, "b", [])         # a new member knows only the leader
     links.fetch.tick(TIMEOUT_TICKS)
-    assert links.asked()[0] == ("c", CHUNK_BYTES)
+    assert links.asked() == [("c", 4 * CHUNK_BYTES - 1)]
+
+
+def test_overdue_chunks_are_requested_again_only_if_they_were_lost_and_only_once() -> None:
+    for is_lost in (False, True):
+        links = Links(b=7)
+        links.fetch.start(5, "b", [])
+        links.arrive(2)
+        if is_lost:
+            links.frames.clear()
+        links.fetch.tick(3 * TIMEOUT_TICKS)
+        links.run()
+        assert links.servers["b"].sent_bytes == links.ready[0].nbytes + 3
+
+
+def test_a_fetch_ends_once_the_log_has_the_entries() -> None:
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.fetch.note_commit(4)
+    assert links.fetch.active
+    links.fetch.note_commit(5)
+    assert not links.fetch.active
 
 
 def test_bytes_corrupted_in_transit_close_the_link() -> None:
