@@ -1,8 +1,11 @@
 """A site catches up while writes take 70 % of its line, because entries and snapshots cross the line about once."""
 
+from unittest import mock
+
 import pytest
 
 from tests.marks import expect_mark
+from tests.sim.memory_log import MemoryLogStore
 from tests.sim.network import between_sides
 from tests.sim.thin_line import VALUE_BYTES, WINDOW_BYTES, ThinLine
 
@@ -52,10 +55,9 @@ def wait_for_half_a_snapshot(world):
 
 
 def test_a_new_site_replays_the_log(seed):
-    with ThinLine(seed).running() as world:
-        world.set_line(is_up=False)
+    with mock.patch.object(MemoryLogStore, "compact"), ThinLine(seed).running() as world:
+        world.pass_time(2)
         world.add_site()
-        world.outage(2)
         check_crossed_once(world)
 
 
