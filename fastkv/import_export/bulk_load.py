@@ -15,8 +15,10 @@ from fastkv.errors import PreconditionFailed, RequestError
 from fastkv.import_export.collections.collection_writer import CollectionWriter
 from fastkv.import_export.collections.small_collections import NEW, NO_DEADLINE, create_missing, is_small
 from fastkv.import_export.conditional_puts import ConditionalPuts
+from fastkv.import_export.lost_keys import LostKeys
 from fastkv.import_export.records import Entry, Refused, refused_key
 from fastkv.import_export.redis.resp_client import RespClient
+from fastkv.rdb.lost_keys import Divergence
 from fastkv.wire.resp import ReplyError
 from fastkv.wire.transactions import LONGEST_TTL_MS
 
@@ -59,6 +61,10 @@ class Policy:
     leased: Leased = "expire"
     lease_ttl_s: float | None = None
     """The TTL of a leased key whose remaining time is unknown."""
+    divergence: Divergence | None = None
+    """Set if the source has the keys that a promotion of this cluster has lost."""
+    assume_new: bool = False
+    """Whether to add a lost key that the cluster may have created and deleted since."""
 
 
 @dataclass
@@ -68,6 +74,7 @@ class ImportSummary:
     counts: Counter[str] = field(default_factory=Counter)
     refused: list[Refused] = field(default_factory=list)
     """The first refused entries."""
+    max_refused: int = MAX_REPORTED_REFUSALS
     warnings: Counter[str] = field(default_factory=Counter)
     """Each warning, with the number of entries that it applies to."""
     notes: list[str] = field(default_factory=list)
@@ -86,7 +93,7 @@ class ImportSummary:
     def refuse(self, refused: Refused) -> None:
         """Count an entry that cannot be stored."""
         self.counts["refused"] += 1
-        if len(self.refused) < MAX_REPORTED_REFUSALS:
+        if len(self.refused) < self.max_refused:
             self.refused.append(refused)
 
     def warn(self, *warnings: str) -> None:
@@ -140,7 +147,7 @@ def _find_small_collections(
     others = []
     for entry in batch:
         left_s = _left_s(entry)
-        is_special = entry.warnings or entry.leased or RECIPE_HOLDER.match(entry.key)
+        is_special = entry.warnings or entry.leased or entry.lost or RECIPE_HOLDER.match(entry.key)
         if is_small(entry) and not is_special and (left_s is None or left_s > 0):
             small[entry.db].append((entry, left_s))
         else:
@@ -214,6 +221,7 @@ class _Writer:
         self._collections = collections
         self._policy = policy
         self._outcome = outcome
+        self._lost = policy.divergence and LostKeys(kv, policy.divergence, assume_new=policy.assume_new)
         self._offset_s: float | None = None
         self._offset_lock = asyncio.Lock()
 
@@ -263,7 +271,10 @@ class _Writer:
             return "unchanged"
         if is_same_value and await self._same_expiry(left_s, current):
             return "unchanged"
-        if current.exists and not self._policy.replace:
+        if self._lost and entry.lost and not self._policy.replace:
+            if why := await self._lost.find_conflict(entry, current):
+                return refused_key(entry.line, entry.key, why, entry.db)
+        elif current.exists and not self._policy.replace:
             if is_same_value and await self._has_counted_down(entry, current):
                 self._outcome.warn(EXPIRES_EARLIER)
                 return "unchanged"
@@ -276,7 +287,7 @@ class _Writer:
         elif entry.elements is None:
             await self._puts.put(entry.key, entry.value, current.revision, left_s)
         else:
-            await self._collections.put(entry, lambda: _left_s(entry))
+            await self._collections.put(entry, lambda: _left_s(entry), current.revision)
         if current.exists and current.type != entry.type:
             self._outcome.warn(f"the stored key was a {current.type}, and becomes a {entry.type}")
         if current.deadline_ms and left_s is None:

@@ -46,7 +46,12 @@ class DatabaseChoice:
     def apply(self, entries: Iterable[Entry | Refused]) -> Iterator[Entry | Refused]:
         """Yield the selected entries, each with the database that it is written to."""
         for entry in filter(self._selects, entries):
-            yield entry if self.target in (None, entry.db) else replace(entry, db=self.target or 0)
+            yield entry if self.target in (None, entry.db) else _moved(entry, self.target or 0)
 
     def _selects(self, entry: Entry | Refused) -> bool:
         return self.source is None or entry.db in (None, self.source)
+
+
+def _moved(entry: Entry | Refused, db: int) -> Entry | Refused:
+    """Return an entry for another database, whose key of that name has an unrelated history."""
+    return replace(entry, db=db, lost="") if isinstance(entry, Entry) else replace(entry, db=db)

@@ -3,6 +3,7 @@
 import base64
 import binascii
 from dataclasses import dataclass, field
+from typing import Literal
 
 from fastkv.codec import escape_bytes
 from fastkv.errors import FastKVError
@@ -45,6 +46,8 @@ class Entry:
     """The contents of a collection, whose `value` is empty."""
     is_superseded: bool = False
     """Whether a later entry of the file has the same key."""
+    lost: Literal["", "created", "updated"] = ""
+    """In the file of `fastkv site rejoin`: whether the superseded site created the key, or both sites had it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 * `cursor`: lengths and strings; `kinds`: the kinds of records; `checksum`: the CRC-64
 * `values`: lists, hashes, sets, sorted sets and streams
 * `target`: the server for which values are encoded
+* `lost_keys`: the fields of the file that `fastkv site rejoin` saves
 
 It is pure Python and imports nothing, because both the compiled core and a client-only installation use it. The encoder
 is `_core/redis/helpers/rdb_writer.pyx`.
@@ -20,5 +21,3 @@ UNPORTABLE = (
     "streams have values ({count:,}) of a length whose encoding depends on the server, so the file is for {target}; "
     "for another server, use `fastkv export --format rdb --target SERVER-VERSION`"
 )
-LOST_KEYS_OPTION = b"fastkv-lost-keys"
-"""The option of REPLCONF that asks a superseded node for the keys that the promoted site lacks."""

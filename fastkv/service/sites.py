@@ -5,9 +5,11 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
+from fastkv.model.sites import epoch_of
 from fastkv.node import Node
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.raft import ChangeRefused
+from fastkv.rdb.lost_keys import Divergence
 from fastkv.service.principal import Caller
 from fastkv.wire.members import SiteNode
 
@@ -31,6 +33,22 @@ class SiteService:
         """Describe this node."""
         return self._node.sites.describe_node()
 
+    def find_divergence(self, cluster: str) -> Divergence | None:
+        """Return where this node's history parts from the promoted site's; None unless it has diverged."""
+        shared, status = self._node.sites.lost_after_revision, self._node.status()
+        leader = status.peers.get(status.leader)
+        if shared is None or leader is None or leader.site is None:
+            return None
+        own, theirs = set(status.membership.promotions), set(leader.site.promotions)
+        # Until its own next promotion, this node has the log from which the promoted site continues.
+        first = min(theirs - own, key=lambda each: each.epoch)
+        known = min(status.revision, first.start, *(each.revision for each in own - theirs))
+        founding = self._node.peers.introduce("").founding
+        return Divergence(
+            cluster, f"{founding:016x}" if founding else "", epoch_of(status.term), shared, known, first.start,
+            has_gap=known < first.revision,
+        )  # fmt: skip
+
     def execute(self, caller: Caller, request: dict[str, Any], deliver: AdminCallback) -> None:
         """Begin a promotion or a rejoin. The caller finds the outcome in the nodes' statuses."""
         if not caller.has_permission("members"):
@@ -38,7 +56,7 @@ class SiteService:
             return
         try:
             if request["do"] == "site_promote":
-                self._node.sites.promote(str(request.get("site")))
+                self._promote(request)
             else:
                 self._rejoin(request.get("last_index"))
         except ChangeRefused as refused:
@@ -47,11 +65,26 @@ class SiteService:
             deliver(Status.OK, {})
         self._node.ingress.request_wake()
 
+    def _promote(self, request: dict[str, Any]) -> None:
+        """Campaign for a new epoch. The log's end shows that the caller has seen what is kept, and so what is lost."""
+        own, site = self.describe_node(), str(request.get("site"))
+        if "term" in request:
+            self._node.sites.renew(site, request["term"])
+            return
+        if (request.get("last_term"), request.get("last_index")) != (own["last_term"], own["last_index"]):
+            raise ChangeRefused(
+                'the promotion is not confirmed for this log: "last_term" and "last_index" must be those in the '
+                "node's current status. Run `fastkv site promote` again"
+            )
+        self._node.sites.promote(site)
+
     def _rejoin(self, last_index: object) -> None:
         """Empty this node. `last_index` shows that the caller has seen the log that is lost."""
         own = self.describe_node()
         if own["lost_after_revision"] is None or self.on_rejoin is None:
             raise ChangeRefused("this node has not diverged from a promoted site, so it keeps its data")
+        if own["conflict"] and own["promoted_at_ms"] is not None:       # older epochs cannot record a choice
+            raise ChangeRefused(own["conflict"])
         if last_index != own["last_index"]:
             raise ChangeRefused(f'"last_index" must be that of the log to discard, {own["last_index"]}')
         try:

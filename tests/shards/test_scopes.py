@@ -381,7 +381,7 @@ def test_site_commands_cover_all_shards(tmp_path):
             assert {item.key.decode() for item in kv.scan()} == {LOW, HIGH}
         assert second[0].get(HIGH.replace("{", "%7B").replace("}", "%7D"))[1]["value"] == "kept"
         start(first)
-        deployment.run("site", "rejoin", "a", "--save", tmp_path / "lost.rdb", "--timeout", 60)
+        deployment.run("site", "rejoin", "a", "--save", tmp_path / "lost.rdb", "--yes", "--timeout", 60)
         for name in "low", "high":
             deployment.run("import", tmp_path / f"lost-{name}.rdb")
         with deployment.redis() as client:

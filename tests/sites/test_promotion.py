@@ -42,7 +42,7 @@ def test_a_site_that_is_cut_off_is_superseded_and_its_writes_are_saved(tmp_path)
             assert "--yes" in sites.refusal(sites.b, "site", "promote", "b")
             (promoted,) = sites.promote("b")["clusters"]
             assert datetime.fromisoformat(promoted["lost_from"]).timestamp() <= acknowledged_at
-            assert not sites.promote("b")["clusters"][0]["promoted"]
+            assert sites.promote("b")["clusters"][0]["lost_from"] is None
 
             lost, lost_lease = old.put("kept", "2"), old.grant(600)      # both sites serve
             assert new.put("new", "1") > lost
@@ -68,10 +68,11 @@ def test_a_site_that_is_cut_off_is_superseded_and_its_writes_are_saved(tmp_path)
 
         assert sites.rejoin("a") | {"cluster": ""} == {
             "cluster": "", "emptied": ["node-1", "node-2", "node-3"], "file": str(tmp_path / "lost.rdb"), "keys": 3,
-            "missing": [],
+            "missing": [], "files": [str(tmp_path / "lost.rdb")], "deletions": 1, "differences": [],
+            "report": str(tmp_path / "lost.rdb.discarded.jsonl"),
         }  # fmt: skip
         assert keys(sites.a[0]) == {"kept", "deleted", "new"}
-        sites.run(sites.b, "import", tmp_path / "lost.rdb", "--replace")
+        sites.run(sites.b, "import", tmp_path / "lost.rdb")
         sites.switch("a")
         with redis_client(sites.a[0]) as client:
             assert (client.get("kept"), client.lrange("list", 0, -1)) == (b"2", [b"x", b"y"])

@@ -42,7 +42,8 @@ class TwoSites:
 
     def rejoin(self, site):
         file = self.cluster.directory / "lost.rdb"
-        return self.run(self.cluster.site(site), "site", "rejoin", site, "--save", file, "--timeout", 60)["clusters"][0]
+        arguments = "site", "rejoin", site, "--save", file, "--yes", "--timeout", 60
+        return self.run(self.cluster.site(site), *arguments)["clusters"][0]
 
     def set_link(self, rule=PASS):
         self.cluster.network.set_between(self.a, self.b, rule)

@@ -17,7 +17,7 @@ from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
-from fastkv.rdb import LOST_KEYS_OPTION
+from fastkv.rdb.lost_keys import LOST_KEYS_OPTION
 
 
 class Command(NamedTuple):

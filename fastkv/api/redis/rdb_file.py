@@ -13,6 +13,7 @@ from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.leases import TIME_KEY, Leases, stored_offset_ms
 from fastkv._core.state.shards.shard_state import RECORD_KEY, ShardState
 from fastkv.rdb import FIELD_TTLS, SHARD_FIELD, SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb.lost_keys import DIVERGENCE_FIELD, EXISTED_FIELD, Divergence
 from fastkv.rdb.target import Target
 from fastkv.storage.lmdb.backup_stream import PinnedCheckpoint
 
@@ -56,9 +57,9 @@ def write_rdb(
     wall_ms: int,
     target: Target | None,
     is_unportable: bool,
-    after_revision: int = 0,
+    divergence: Divergence | None = None,
 ) -> None:
-    """Write all keys, or those that have changed after a revision.
+    """Write all keys, or those that have changed since a divergence.
 
     `time_ms` is the cluster's Unix time, and `wall_ms` the same moment for the file's reader.
     """
@@ -67,8 +68,11 @@ def write_rdb(
     skew_ms = int((wall_ms - time_ms) / 1000) * 1000
     writer = RdbWriter(write, _CheckpointPages(checkpoint), target=target, offset_ms=offset_ms + skew_ms)
     keys = leased = 0
+    after_revision = divergence.shared_revision if divergence else 0
     writer.begin_file(has_field_ttls=has_field_ttls(checkpoint), is_unportable=is_unportable)
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
+    if divergence is not None:
+        writer.write_field(DIVERGENCE_FIELD, divergence.encode())
     for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):
         if not 0 < library.mod_revision <= after_revision:
             writer.write_library(library.value)
@@ -81,6 +85,8 @@ def write_rdb(
             continue
         if 0 < record.mod_revision <= after_revision:
             continue
+        if 0 < record.create_revision <= after_revision:
+            writer.write_field(EXISTED_FIELD, b"1")
         deadline_ms = record.deadline_ms
         if record.lease and not deadline_ms:
             deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms - offset_ms), leased + 1

@@ -23,12 +23,13 @@ from fastkv.cli.client_factory import async_client, selected_db
 from fastkv.cli.import_export.connections import resp_client
 from fastkv.cli.import_export.follow_command import follow_redis
 from fastkv.cli.import_export.libraries import load_libraries
+from fastkv.cli.import_export.shard_sources import each_shard
 from fastkv.cli.import_export.source_database import choose_for_url
 from fastkv.cli.node_identity import require_related
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
-from fastkv.cli.output import Exit, argument_bytes, exit_on_error, print_json, progress_bar
+from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json, progress_bar
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.client import AsyncClient
+from fastkv.client import AsyncClient, Transaction
 from fastkv.errors import ChangeRefused, FastKVError
 from fastkv.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.import_export.database_choice import DatabaseChoice
@@ -36,14 +37,18 @@ from fastkv.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
 from fastkv.import_export.formats import append_only
 from fastkv.import_export.formats.charset import open_text
 from fastkv.import_export.formats.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
-from fastkv.import_export.formats.rdb import is_rdb, read_rdb
+from fastkv.import_export.formats.rdb import find_divergence, is_rdb, read_rdb
 from fastkv.import_export.records import LIBRARY_TYPE, BadImportError, Entry, Refused, incomplete
 from fastkv.import_export.redis.redis_source import RedisSource
 from fastkv.import_export.redis.redis_url import names_server
 from fastkv.import_export.repeated_keys import RepeatedKeys
+from fastkv.rdb import SHARD_FIELD
+from fastkv.rdb.lost_keys import Divergence
 
 GARBAGE_THRESHOLD = 100_000
-COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "delete", "delete_prefix", "dry_run"}
+COPY_OPTIONS = {
+    "kind", "encoding", "header", "leased", "lease_ttl_s", "delete", "delete_prefix", "dry_run", "assume_new",
+}  # fmt: skip
 """The parameters that apply only to a one-time import."""
 
 
@@ -71,6 +76,8 @@ class _Selection(NamedTuple):
     """The source of each function library."""
     shard: str = ""
     """The name of a fastkv shard, if the source has only that shard's keys."""
+    divergence: Divergence | None = None
+    """Set if the source has only the keys that a promotion has lost."""
 
 
 @click.command(name="import")
@@ -88,6 +95,9 @@ class _Selection(NamedTuple):
 @click.option("--replace", "may_replace", is_flag=True,
               help="Overwrite the stored keys and libraries that differ from the source. With --follow or --cutover, "
                    "discard a copy that this Redis' history does not contain.")  # fmt: skip
+@click.option("--assume-new", is_flag=True,
+              help="For a file of `site rejoin`: also add the keys that the promoted site may have created and deleted "
+                   "since, if it cannot tell.")  # fmt: skip
 @click.option("--delete", is_flag=True, help="Also delete the stored keys that are not in the source, as rsync does.")
 @click.option("--delete-prefix", metavar="PREFIX", help="Like --delete, but delete only keys with this prefix.")
 @click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
@@ -111,6 +121,7 @@ def import_(
     lease_ttl_s: float | None,
     partial: bool,
     may_replace: bool,
+    assume_new: bool,
     delete: bool,
     delete_prefix: str | None,
     dry_run: bool,
@@ -143,6 +154,9 @@ def import_(
 
     A stored key that differs from its entry is kept, and the entry is refused, unless you pass --replace. Keys are
     written individually, so an import is not a transaction. Rerunning the command resumes an interrupted import.
+
+    The file of `fastkv site rejoin` restores the keys that a promotion has lost, also over their older values. Keys
+    that the promoted site has written or deleted since are refused, and all of them are listed.
 
     Stored keys that are not in the source are kept, such as a list that Redis has emptied since the last import.
     --delete deletes them after the import, unless they have a lease. It covers the selected database. If none is
@@ -182,7 +196,7 @@ def import_(
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
     prefix = _prefix_to_delete(delete_prefix, delete=delete, partial=partial)
-    policy = Policy(dry_run, may_replace, leased, lease_ttl_s)
+    policy = Policy(dry_run, may_replace, leased, lease_ttl_s, assume_new=assume_new)
     outcome, choice = ImportSummary(), DatabaseChoice(source_db, selected_db(), may_be_empty=prefix is not None)
     with (
         exit_on_error(as_json=as_json),
@@ -191,6 +205,16 @@ def import_(
         resp_client(endpoints, timeout_s) as resp,
     ):
         _check_target(endpoints, timeout_s)
+        if source.divergence is not None:
+            if prefix is not None:
+                raise BadImportError(f"{file} has only the keys that a promotion has lost, so no other may be deleted")
+            outcome.max_refused, partial = source.total + len(source.libraries), True
+            if _is_promoted_site(source.divergence, endpoints, timeout_s):
+                policy = replace(policy, divergence=source.divergence)
+            else:
+                outcome.notes.append(f"{file} was not saved for this cluster, so it is imported like any other file")
+        elif assume_new:
+            raise BadImportError(f"--assume-new applies only to a file of `fastkv site rejoin`, which {file} is not")
         if source.shard:
             only = f"{file} has only the keys of shard {source.shard!r}"
             if prefix is not None:
@@ -228,7 +252,7 @@ def import_(
                 left = f"stopped after {outcome.total:,} of {source.total:,} entries"
                 click.echo(f"{left}; rerun the command to resume", err=True)
             raise
-    _print_summary(outcome, deletes=prefix is not None, dry_run=dry_run, as_json=as_json)
+    _print_summary(outcome, policy, deletes=prefix is not None, as_json=as_json)
     sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)
 
 
@@ -248,6 +272,16 @@ def _check_target(endpoints: str, timeout_s: float) -> None:
     found = require_related(endpoints, timeout_s)
     if found and all(each.is_standby for each in found):
         raise ChangeRefused(f"cluster {found[0].cluster!r} is the standby of a split: pass a shard that serves")
+
+
+def _is_promoted_site(divergence: Divergence, endpoints: str, timeout_s: float) -> bool:
+    """Return whether the cluster, or one of its shards, continues the history that a file of lost keys refers to."""
+    with closing(each_shard(endpoints, timeout_s, b"")) as shards:
+        for kv, _ in shards:
+            status = kv.status()
+            if status["cluster"] == divergence.cluster and divergence.founding in ("", status.get("founding")):
+                return kv.commit(Transaction()).revision >= divergence.first_revision
+    return False
 
 
 def _check_follow_options(flag: str, file: Path | str) -> None:
@@ -292,9 +326,9 @@ def _read(
     with _open_seekable(file) as source:
         found: list[bytes] = []
         if kind == "auto" and is_rdb(source):
-            shards = [""]
+            fields: dict[bytes, bytes] = {}
             checked = read_rdb(
-                source, verify=True, partial=partial, notes=notes, on_library=found.append, on_shard=shards.append
+                source, verify=True, partial=partial, notes=notes, on_library=found.append, fields=fields
             )
             total = choice.count(checked)
             if str(file) != "-" and (log := append_only.newer_log(file)):
@@ -303,7 +337,8 @@ def _read(
                     raise incomplete(stale)
                 notes.append(stale)
             selection = _from_redis(total, read_rdb(source, verify=False, partial=partial), choice, found)
-            yield selection._replace(shard=shards[-1])
+            shard = fields.get(SHARD_FIELD, b"").decode(errors="replace")
+            yield selection._replace(shard=shard, divergence=find_divergence(fields))
             return
         strict = replace(choice, may_be_empty=False)        # only Redis' files are known to have every database
 
@@ -376,14 +411,17 @@ def _open_seekable(file: Path) -> BinaryIO:
     return copy
 
 
-def _print_summary(outcome: ImportSummary, *, deletes: bool, dry_run: bool, as_json: bool) -> None:
+def _print_summary(outcome: ImportSummary, policy: Policy, *, deletes: bool, as_json: bool) -> None:
+    dry_run = policy.dry_run
     counts = {name: outcome.counts[name] for name in ("new", "replaced", "unchanged", "refused", "skipped")}
     if as_json:
         errors = [{"line": refused.line, "error": refused.cause} for refused in outcome.refused]
         warnings = [{"entries": count, "warning": text} for text, count in outcome.warnings.items()]
         warnings += [{"entries": 0, "warning": note} for note in outcome.notes]
         counts |= {"deleted": outcome.deleted, "extra": outcome.extra}
-        print_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run})
+        keys = [{"db": each.db, **as_fields("key", each.key)} for each in outcome.refused if each.key is not None]
+        listed = {"refused_keys": keys} if policy.divergence else {}
+        print_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run, **listed})
         return
     for text, count in outcome.warnings.items():
         click.echo(f"warning: {count:,} {'entry' if count == 1 else 'entries'}: {text}", err=True)

@@ -9,12 +9,14 @@ from typing import Any
 import click
 
 from fastkv.cli.options import NonEmptyPath, Seconds, cluster_options
-from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table, warn
+from fastkv.cli.output import Exit, exit_on_error, fail, print_table, warn
 from fastkv.cli.scope import Scope, shard_scope
-from fastkv.cli.site.promote import plan_promotion, promote
-from fastkv.cli.site.rejoin import rejoin
-from fastkv.cli.site.survey import Cluster, Report, find_clusters, newest, sites_of
-from fastkv.cli.site.switch import switch
+from fastkv.cli.site.failures import Failures
+from fastkv.cli.site.promote import Promotion, plan_promotion
+from fastkv.cli.site.rejoin import Rejoin
+from fastkv.cli.site.status import ClusterStatus, find_status
+from fastkv.cli.site.survey import Cluster, Report, find_clusters, sites_of
+from fastkv.cli.site.switch import check_switch, switch
 
 SPLIT_STATES = ("splitting", "released")
 
@@ -29,9 +31,26 @@ def _reporter(as_json: bool) -> Report:
     return lambda line: click.echo(line, err=as_json)
 
 
+def _find(endpoints: str, timeout_s: float, as_json: bool) -> tuple[dict[str, Cluster], Failures]:
+    with exit_on_error(as_json=as_json):
+        clusters = find_clusters(endpoints, timeout_s)
+    return clusters, Failures(clusters)
+
+
+def _confirm(question: str, failures: Failures, as_json: bool) -> None:
+    """Exit unless the operator agrees."""
+    for line in failures.describe():
+        warn(f"skipping {line}")
+    if as_json or not sys.stdin.isatty():
+        fail("nothing was changed: pass --yes to confirm", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
+    click.confirm(question, abort=True)
+
+
 @click.group()
 def site() -> None:
     """Show the sites, and move the voters to another one. These commands cover all shards.
+
+    If a shard fails, they continue with the others, name it, and exit with a failure. Repeat the command to finish.
 
     \b
     Example:
@@ -46,42 +65,35 @@ def site() -> None:
 def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show each site's state, its reachable members and its lag: the seconds of writes that a promotion would lose.
 
+    The exit status is 0 only if a quorum confirms the leader, and no other site is seen to take writes.
+
     \b
     Example:
       fastkv site status --json
     """
-    with exit_on_error(as_json=as_json):
-        clusters = find_clusters(endpoints, timeout_s)
-        described = [_describe(cluster) for cluster in clusters]
-    if as_json:
-        print_json({"clusters": described})
-        return
+    clusters, failures = _find(endpoints, timeout_s, as_json)
+    found = list(failures.each(clusters, find_status).values())
+    if found and not as_json:
+        _print_status(found)
+    for each in found:
+        for warning in each.warnings:
+            warn(each.cluster.label + warning)
+        if each.error is not None:
+            failures.add(each.cluster.name, each.error)
+    failures.finish({"clusters": [each.to_json() for each in found]}, as_json=as_json)
+
+
+def _print_status(clusters: list[ClusterStatus]) -> None:
     rows = []
-    for found in described:
-        for each in found["sites"]:
+    for found in clusters:
+        for each in sites_of(found.view).values():
+            state = each["state"] if found.is_confirmed else f"{each['state']}?"
             lag = "unknown" if each["lag_s"] is None else f"{each['lag_s']:.2f}"
             reachable = f"{len(each['reachable'])} of {len(each['members'])}"
-            cells = found["cluster"], each["name"], each["state"], reachable, lag, ", ".join(each["members"])
-            rows.append((cells, {"active": "green", "superseded": "red"}.get(each["state"])))
-    kind = "shard" if clusters[0].is_shard else "cluster"
+            cells = found.cluster.name, each["name"], state, reachable, lag, ", ".join(each["members"])
+            rows.append((cells, {"active": "green", "superseded": "red"}.get(state)))
+    kind = "shard" if clusters[0].cluster.is_shard else "cluster"
     print_table((kind, "site", "state", "reachable", "lag, s", "members"), rows)
-    for cluster, found in zip(clusters, described, strict=True):
-        if found["leader"] is None:
-            warn(f"{cluster.label}there is no leader; this is the view of {found['node']}")
-        if found["superseded"]:
-            warn(f"{cluster.label}{', '.join(found['superseded'])} serve nothing; see `fastkv site rejoin --help`")
-
-
-def _describe(cluster: Cluster) -> dict[str, Any]:
-    nodes = cluster.require_answers()
-    view = newest(nodes)
-    return {
-        "cluster": cluster.name,
-        "node": view.node_id,
-        "leader": view.status["health"]["leader"],
-        "sites": list(sites_of(view).values()),
-        "superseded": [node.node_id for node in nodes if node.status["site"]["is_superseded"]],
-    }
 
 
 @site.command(name="switch")
@@ -99,16 +111,16 @@ def switch_site(name: str, wait_s: float, endpoints: str, timeout_s: float, as_j
     Example:
       fastkv site switch b
     """
-    with exit_on_error(as_json=as_json):
-        leaders = switch(find_clusters(endpoints, timeout_s), name, wait_s, _reporter(as_json))
-    if as_json:
-        print_json({"site": name, "leaders": leaders})
+    clusters, failures = _find(endpoints, timeout_s, as_json)
+    ready = failures.each(clusters, lambda cluster: check_switch(cluster, name))
+    leaders = failures.each(ready, lambda cluster: switch(cluster, name, wait_s, _reporter(as_json)))
+    failures.finish({"site": name, "leaders": leaders}, as_json=as_json)
 
 
 @site.command(name="promote")
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@_wait_option(30.0, "How long to wait for the new leaders.")
+@_wait_option(30.0, "How long to wait for each shard's new leader.")
 @cluster_options
 @shard_scope(Scope.ALL)
 def promote_site(name: str, yes: bool, wait_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None:
@@ -117,25 +129,29 @@ def promote_site(name: str, yes: bool, wait_s: float, endpoints: str, timeout_s:
     Pass its nodes as --endpoints. The command refuses while they reach the active site. A site that is only cut off
     keeps serving its own clients until its first contact with the promoted one, so stop it if you can.
 
+    The last promotion wins. So while another site is unreachable, and may have been promoted, the command promotes
+    even the active site again, which loses none of its writes.
+
     \b
     Example:
       fastkv site promote b --endpoints localhost:9004,localhost:9005,localhost:9006
     """
     report = _reporter(as_json)
-    with exit_on_error(as_json=as_json):
-        plans = [plan_promotion(cluster, name) for cluster in find_clusters(endpoints, timeout_s)]
-        for plan in plans:
-            report(plan.describe())
-        if not yes and any(plan.source for plan in plans):
-            if as_json or not sys.stdin.isatty():
-                fail("nothing was changed: pass --yes to confirm", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
-            click.confirm(f"Promote site {name}?", abort=True)
-        leaders = promote(plans, name, wait_s, report)
-    shards = [shard for plan in plans if plan.source for shard in plan.source.status.get("shards", ())]
+    clusters, failures = _find(endpoints, timeout_s, as_json)
+    plans = failures.each(clusters, lambda cluster: plan_promotion(cluster, name, wait_s))
+    for cluster, plan in plans.items():
+        if strangers := clusters[cluster].describe_strangers():
+            warn(clusters[cluster].label + strangers)
+        report(plan.describe())
+    if not yes and any(plan.source for plan in plans.values()):
+        _confirm(f"Promote site {name}?", failures, as_json)
+    started = failures.each(plans, Promotion.start)     # the shards hold their elections at the same time
+    leaders = failures.each(started, lambda plan: plan.wait(wait_s, report))
+    shards = [shard for plan in plans.values() if plan.source for shard in plan.source.status.get("shards", ())]
     if splitting := sorted({shard["name"] for shard in shards if shard["state"] in SPLIT_STATES}):
         warn(f"the split of {', '.join(splitting)} may have lost steps: see `fastkv shard status`, and cancel it")
-    if as_json:
-        print_json({"site": name, "leaders": leaders, "clusters": [plan.to_json() for plan in plans]})
+    promoted = [plans[cluster].to_json() for cluster in leaders]
+    failures.finish({"site": name, "leaders": leaders, "clusters": promoted}, as_json=as_json)
 
 
 @site.command(name="rejoin")
@@ -144,25 +160,32 @@ def promote_site(name: str, yes: bool, wait_s: float, endpoints: str, timeout_s:
     "--save", "file", type=NonEmptyPath(dir_okay=False), metavar="FILE",
     help="The new RDB file for the keys. Each shard gets its own, named like FILE-SHARD.rdb. [default: lost-TIME.rdb]",
 )  # fmt: skip
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @_wait_option(600.0, "How long to wait for each shard's nodes to catch up.")
 @cluster_options
 @shard_scope(Scope.ALL)
-def rejoin_site(name: str, file: Path | None, wait_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None:
+def rejoin_site(
+    name: str, file: Path | None, yes: bool, wait_s: float, endpoints: str, timeout_s: float, as_json: bool
+) -> None:
     """Let the nodes of site NAME follow the site that was promoted without them.
 
-    First the command saves the keys that only they had changed, in a file that `fastkv import` reads. The nodes then
-    delete their data, restart, and copy the active site's. If a node is down, the exit status is 1: repeat the command
-    when it is back.
+    The command must reach both sites. It reports what only these nodes have, and asks for confirmation. It saves their
+    changed keys in a file that `fastkv import` reads. Their deletions and quotas are discarded, and listed in
+    FILE.discarded.jsonl. The nodes then delete their data, restart, and copy the active site's. If a node is down, the
+    exit status is 1: repeat the command when it is back.
 
     \b
     Example:
       fastkv site rejoin a --save lost.rdb
     """
-    file = file or Path(time.strftime("lost-%Y-%m-%d-%H%M%S.rdb", time.gmtime()))
-    with exit_on_error(as_json=as_json):
-        results = [rejoin(each, name, file, wait_s, _reporter(as_json)) for each in find_clusters(endpoints, timeout_s)]
-    if as_json:
-        print_json({"site": name, "clusters": results})
-    if missing := [node_id for result in results for node_id in result["missing"]]:
-        warn(f"no answer from {', '.join(missing)}; repeat the command when they are back")
-        sys.exit(Exit.FAILED)
+    path = file or Path(time.strftime("lost-%Y-%m-%d-%H%M%S.rdb", time.gmtime()))
+    report = _reporter(as_json)
+    clusters, failures = _find(endpoints, timeout_s, as_json)
+    plans = failures.each(clusters, lambda cluster: Rejoin(cluster, name, path, report))
+    for plan in plans.values():
+        plan.announce()
+    if not yes and any(plan.diverged for plan in plans.values()):
+        _confirm(f"Delete the data of site {name}?", failures, as_json)
+    started = failures.each(plans, Rejoin.start)
+    failures.each(started, lambda plan: plan.wait(wait_s))
+    failures.finish({"site": name, "clusters": [plan.to_json() for plan in started.values()]}, as_json=as_json)

@@ -52,21 +52,22 @@ class CollectionWriter:
         client = self._client
         return await asyncio.wrap_future(client.threads.submit(client.run, entry.db, compare, slot=slot_of(entry.key)))
 
-    async def put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
+    async def put(self, entry: Entry, left_s: Callable[[], float | None], revision: int) -> None:
         """Write a collection, whose TTL `left_s` returns.
 
-        Raises PreconditionFailed if the key has a lease, or exists and must not be replaced.
+        Raises PreconditionFailed if the key has a lease, or is not at `revision` and must not be replaced.
         """
-        await asyncio.wrap_future(self._client.threads.submit(self._put, entry, left_s))
+        await asyncio.wrap_future(self._client.threads.submit(self._put, entry, left_s, revision))
 
-    def _put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
+    def _put(self, entry: Entry, left_s: Callable[[], float | None], revision: int) -> None:
         if self._too_old:
             raise ReplyError(TOO_OLD)
         abandoned: list[bytes] = []
         try:
             self._client.run(
-                entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True, slot=slot_of(entry.key)
-            )
+                entry.db, lambda to: self._write(to, entry, left_s, revision, abandoned), writes=True,
+                slot=slot_of(entry.key),
+            )  # fmt: skip
         except ReplyError as error:
             if "field of a hash" in str(error) or "HPEXPIREAT" in str(error) or entry.type == "json":
                 raise
@@ -76,14 +77,15 @@ class CollectionWriter:
             raise ReplyError(TOO_OLD) from None
 
     def _write(
-        self, connection: Connection, entry: Entry, left_s: Callable[[], float | None], abandoned: list[bytes]
-    ) -> None:
+        self, connection: Connection, entry: Entry, left_s: Callable[[], float | None], revision: int,
+        abandoned: list[bytes],
+    ) -> None:  # fmt: skip
         """Make one attempt. `abandoned` collects the temporary keys of all attempts."""
         key, elements = entry.key, entry.elements
         assert elements is not None
         if entry.type not in ("stream", "json") and elements.chunk_count == 1:      # theirs can fail after the DEL
             add = add_commands(entry.type, key, list(elements))
-            self._commit(connection, entry, lambda: [("DEL", key), *add, _expire(key, left_s())])
+            self._commit(connection, entry, revision, lambda: [("DEL", key), *add, _expire(key, left_s())])
             return
         temporary = self._temporary_key(key)
         if abandoned:
@@ -93,7 +95,7 @@ class CollectionWriter:
             self._build(connection, temporary, entry.type, elements)
             last: list[Command] = [("HDEL", key, temporary)] if entry.type == "hash" else []
             finish = [("RENAME", temporary, key), *last]
-            self._commit(connection, entry, lambda: [_expire(temporary, left_s()), *finish])
+            self._commit(connection, entry, revision, lambda: [_expire(temporary, left_s()), *finish])
         except (ReplyError, PreconditionFailed):
             with suppress(ReplyError, Interrupted):     # it expires anyway
                 connection.call("DEL", temporary)
@@ -131,11 +133,13 @@ class CollectionWriter:
                     raise Interrupted("the temporary key expired or was deleted")
                 commands, exists, rejections = commands[len(part) :], True, 0
 
-    def _commit(self, connection: Connection, entry: Entry, commands: Callable[[], list[Command]]) -> None:
+    def _commit(
+        self, connection: Connection, entry: Entry, revision: int, commands: Callable[[], list[Command]]
+    ) -> None:
         for _ in range(MAX_COMMIT_ATTEMPTS):
             connection.call("WATCH", entry.key)
             current = self._client.lookup(entry.db, entry.key)
-            if current.lease or (current.exists and not self._replace):
+            if current.lease or (current.revision != revision and not self._replace):
                 connection.call("UNWATCH")
                 raise PreconditionFailed("another client has written the key during the import")
             if connection.transaction(commands()) is not None:

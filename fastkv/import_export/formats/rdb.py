@@ -16,6 +16,7 @@ from fastkv.import_export.records import BadImportError, Entry, Refused, incompl
 from fastkv.rdb import SHARD_FIELD, documents, kinds
 from fastkv.rdb.checksum import checksum
 from fastkv.rdb.cursor import Corrupt, Cursor, Truncated
+from fastkv.rdb.lost_keys import DIVERGENCE_FIELD, EXISTED_FIELD, Divergence
 from fastkv.rdb.values import DECODERS, INVALID_DATA, PRODUCERS, UNOWNED
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
@@ -24,6 +25,7 @@ FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
 IMPORT_VIA_REDIS = "load it into a Redis server and import from that server's URL"
+KEPT_FIELDS = (SHARD_FIELD, DIVERGENCE_FIELD, EXISTED_FIELD)
 
 Skipper = Callable[[Cursor], object]
 """Advances a cursor past one element."""
@@ -55,19 +57,20 @@ def is_rdb(file: BinaryIO) -> bool:
 
 def read_rdb(
     file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None, expired: bool = False,
-    on_library: Callable[[bytes], object] = lambda source: None, on_shard: Callable[[str], object] = lambda name: None,
+    on_library: Callable[[bytes], object] = lambda source: None, fields: dict[bytes, bytes] | None = None,
 ) -> Iterator[Entry | Refused]:
     """Yield every unexpired key. Raises BadImportError if the file is truncated or corrupt.
 
     `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster, and the base of an
     append-only directory. `notes` receives a warning for each record that has no key and is not imported. `expired`
     also yields the expired keys, as a replica needs them. `on_library` receives the source of each function library,
-    and `on_shard` the name of the fastkv shard that wrote the file.
+    and `fields` those of `KEPT_FIELDS` that the file has.
     """
     cursor = Cursor(file)
     try:
         header = cursor.read(HEADER_BYTES)
-        yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library, on_shard)
+        found = {} if fields is None else fields
+        yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library, found)
         if header >= FIRST_WITH_CHECKSUM:
             computed = checksum(file) if verify else 0
             if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
@@ -80,13 +83,21 @@ def read_rdb(
         raise BadImportError(f"unexpected data after the last key, as in an append-only file. {append_only.REMEDY}")
 
 
+def find_divergence(fields: dict[bytes, bytes]) -> Divergence | None:
+    """Return what `fastkv site rejoin` has recorded in the fields of a file, if anything. Raises BadImportError."""
+    try:
+        return Divergence.decode(fields[DIVERGENCE_FIELD]) if DIVERGENCE_FIELD in fields else None
+    except ValueError as error:
+        raise BadImportError(f"the file is corrupt: {error}") from None
+
+
 def _entries(
     cursor: Cursor,
     partial: bool,
     notes: list[str],
     expired: bool,
     on_library: Callable[[bytes], object],
-    on_shard: Callable[[str], object],
+    fields: dict[bytes, bytes],
 ) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
@@ -94,7 +105,7 @@ def _entries(
         if kind in METADATA_RECORDS:
             METADATA_RECORDS[kind](cursor)
         elif kind in (kinds.SLOT_INFO, kinds.AUX):
-            if (error := _incompleteness(cursor, kind, on_shard)) and not partial:
+            if (error := _incompleteness(cursor, kind, fields)) and not partial:
                 raise error
         elif kind == kinds.LIBRARY:
             on_library(cursor.string())
@@ -110,12 +121,15 @@ def _entries(
             number += 1
             ttl_s = None if deadline_s is None else deadline_s - time.time()
             entry = _entry(cursor, kind, number, database, ttl_s)
+            existed = fields.pop(EXISTED_FIELD, None)
+            if DIVERGENCE_FIELD in fields and isinstance(entry, Entry):
+                entry.lost = "updated" if existed else "created"
             if ttl_s is None or ttl_s >= 0.001 or expired:
                 yield replace(entry, expires_at=deadline_s) if deadline_s and isinstance(entry, Entry) else entry
             deadline_s = None
 
 
-def _incompleteness(cursor: Cursor, kind: int, on_shard: Callable[[str], object]) -> BadImportError | None:
+def _incompleteness(cursor: Cursor, kind: int, fields: dict[bytes, bytes]) -> BadImportError | None:
     """Read a record that describes the file. Return an error if it shows that the file has only part of the data."""
     if kind == kinds.SLOT_INFO:
         _row(_length, _length, _length)(cursor)
@@ -123,8 +137,8 @@ def _incompleteness(cursor: Cursor, kind: int, on_shard: Callable[[str], object]
         name, value = cursor.string(), cursor.string()
         if (name, value) == (b"aof-base", b"1"):
             return append_only.stale_base()
-        if name == SHARD_FIELD:     # no error, because release 0.5 imported such a file without --allow-partial
-            on_shard(value.decode(errors="replace"))
+        if name in KEPT_FIELDS:     # a shard's file is no error, because release 0.5 imported it without an option
+            fields[name] = value
         if name != b"slot-info":    # Valkey's form of SLOT_INFO
             return None
     return incomplete("the file was saved by one shard of a Redis Cluster; import the file of every shard")

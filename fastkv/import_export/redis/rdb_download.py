@@ -7,8 +7,9 @@ from typing import BinaryIO, NamedTuple
 
 from fastkv.errors import FastKVError, PermissionDenied, Unauthenticated, Unavailable, Unsupported
 from fastkv.import_export.redis.resp_client import Connection, Interrupted, RespClient
-from fastkv.rdb import FIELD_TTLS, LOST_KEYS_OPTION, SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.cursor import Cursor
+from fastkv.rdb.lost_keys import LOST_KEYS_OPTION
 from fastkv.rdb.target import VALKEY
 from fastkv.wire.resp import ReplyError
 

@@ -20,10 +20,11 @@ from fastkv._core.redis.command_spec import Spec
 from fastkv.api.binary.backup_sender import STALLED_S, BackupServer
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.inventory import write_inventory
 from fastkv.api.redis.rdb_file import has_field_ttls, has_unportable_stream, write_rdb
 from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
-from fastkv.rdb import LOST_KEYS_OPTION
+from fastkv.rdb.lost_keys import INVENTORY_OPTION, LOST_KEYS_OPTION, Divergence
 from fastkv.rdb.target import VALKEY, normalize_target, parse_target
 from fastkv.service.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
@@ -53,7 +54,7 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR syntax error")
     for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
         await pause()
-        if option in (b"rdb-only", LOST_KEYS_OPTION):
+        if option in (b"rdb-only", LOST_KEYS_OPTION, INVENTORY_OPTION):
             session.info.sync_options[option] = "1" if value == b"1" else ""
         elif option == b"capa":
             session.info.sync_options |= CAPABILITIES.get(value.lower(), {})
@@ -89,19 +90,20 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     return NO_REPLY
 
 
-def _lost_after_revision(session: Session) -> int | None:
-    """Return the revision after which the client wants the changed keys; None for an ordinary file."""
+def _divergence(session: Session) -> Divergence | None:
+    """Return where this node's history parts from the promoted site's, if the client wants the lost keys."""
     if not session.info.sync_options.get(LOST_KEYS_OPTION):
         return None
-    revision = session.service.sites.describe_node()["lost_after_revision"]
-    if revision is None:
+    divergence = session.service.sites.find_divergence(session.service.config.cluster.name)
+    if divergence is None:
         raise CommandError("ERR this node has not diverged from a promoted site, so it has no lost keys")
-    return revision
+    return divergence
 
 
-def _encoder(session: Session, after_revision: int) -> Encoder:
+def _encoder(session: Session, divergence: Divergence | None) -> Encoder:
     time_ms = session.service.time_ms
-    is_corrected = session.service.capabilities.clock_correction
+    capabilities = session.service.capabilities
+    is_corrected = capabilities.clock_correction
     wall_ms = time_ms if is_corrected else time.time_ns() // 1_000_000      # this node's clock may be the wrong one
     mark = secrets.token_hex(MARK_BYTES // 2).encode()
     target = parse_target(session.info.sync_options.get(TARGET, session.service.config.server.redis_rdb_target))
@@ -114,11 +116,16 @@ def _encoder(session: Session, after_revision: int) -> Encoder:
         write(b"$EOF:%b\r\n" % mark)
         write_rdb(
             checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, target=target, is_unportable=is_unportable,
-            after_revision=after_revision,
+            divergence=divergence,
         )  # fmt: skip
         write(mark)
 
-    return encode
+    def list_inventory(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object]) -> None:
+        write(b"$EOF:%b\r\n" % mark)
+        write_inventory(checkpoint, write, divergence, capabilities)
+        write(mark)
+
+    return list_inventory if session.info.sync_options.get(INVENTORY_OPTION) else encode
 
 
 def _keepalive(write: Callable[[bytes], object]) -> Callable[[], None]:
@@ -137,13 +144,13 @@ def _keepalive(write: Callable[[bytes], object]) -> Callable[[], None]:
 async def _open_transfer(session: Session, backups: BackupServer) -> socket.socket:
     """Return the socket on which the transfer arrives. As in Redis, the client receives empty lines meanwhile."""
     opened: asyncio.Future[socket.socket | CommandError] = asyncio.get_running_loop().create_future()
-    after_revision = _lost_after_revision(session)
+    divergence = _divergence(session)
     backups.open_relay(
         session,
         lambda _, source: opened.set_result(source),
         lambda status, text: opened.set_result(error_for_status(status, text)),
-        _encoder(session, after_revision or 0),
-        is_superseded=after_revision is not None,
+        _encoder(session, divergence),
+        is_superseded=divergence is not None,
     )
     try:
         await asyncio.wait([opened], timeout=KEEPALIVE_S)

@@ -14,7 +14,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.api.redis.topology.master import Health, Topology, can_serve
 from fastkv.api.redis.topology.sentinel_events import EVENT_NAMES, events_between
-from fastkv.rdb import LOST_KEYS_OPTION
+from fastkv.rdb.lost_keys import LOST_KEYS_OPTION
 
 log = logging.getLogger(__name__)
 

@@ -1,0 +1,53 @@
+"""A shard that is down keeps no `fastkv site` command from the other shards."""
+
+import json
+
+import pytest
+
+from fastkv.cli.output import Exit
+from tests.framework.cluster import eventually
+from tests.shards.deployment import HIGH, LOW, Deployment
+from tests.sites.two_sites import ELECTIONS, kill, start
+
+pytestmark = pytest.mark.e2e
+
+
+def test_each_command_continues_with_the_other_shards_and_a_repetition_finishes(tmp_path):
+    def without_low(*arguments):
+        result = deployment.attempt("site", *arguments, "--json")
+        printed = json.loads(result.stdout)
+        assert (result.exit_code, [each["cluster"] for each in printed["failed"]]) == (Exit.FAILED, ["low"]), printed
+        return printed
+
+    with Deployment(tmp_path, settings={"raft": ELECTIONS}) as deployment:
+        low, high = deployment.start(sites="ab", low=2, high=2)
+        old, new = ([shard.site(site)[0] for shard in (low, high)] for site in "ab")
+        kill(low)
+        assert [each["cluster"] for each in without_low("status")["clusters"]] == ["high"]
+        assert "shard low: no answer" in deployment.refusal("site", "status")
+        assert eventually(lambda: without_low("switch", "b")["leaders"], ignoring=AssertionError) == {"high": "node-2"}
+        start(low)
+        eventually(lambda: deployment.attempt("site", "switch", "a").exit_code == 0, what="the switch")
+
+        with deployment.client() as kv:
+            kv.put(LOW, "old"), kv.put(HIGH, "old")
+            eventually(lambda: [node.health()["keys"] for node in new] == [1, 1], what="the replication")
+            kill(new)
+            kv.put_many({tag + end: "lost" for tag in (LOW, HIGH) for end in ("", "missing", "retried")})
+        kill(old)
+        start(new[1:])
+        assert without_low("promote", "b", "--yes")["leaders"] == {"high": "node-2"}
+        start(new[:1])
+        assert set(json.loads(deployment.run("site", "promote", "b", "--yes", "--json"))["leaders"]) == {"low", "high"}
+
+        rejoin = "rejoin", "a", "--yes", "--save", tmp_path / "lost.rdb"
+        with deployment.client() as kv:
+            kv.put(HIGH + "retried", ""), kv.delete(HIGH + "retried")
+        start(old[1:])
+        assert [each["keys"] for each in without_low(*rejoin)["clusters"]] == [3]
+        start(old[:1])
+        deployment.run("site", *rejoin)
+        deployment.run("import", tmp_path / "lost-low.rdb")
+        assert "deleted after the promotion" in deployment.refusal("import", tmp_path / "lost-high.rdb")
+        with deployment.client() as kv:
+            assert [item.text for item in kv.scan()] == ["lost"] * 5
