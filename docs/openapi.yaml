@@ -895,12 +895,11 @@ paths:
                 raft: {$ref: "#/components/schemas/HostPort"}
                 http: {$ref: "#/components/schemas/OptionalHostPort"}
                 vote: {type: boolean, default: true, description: Promote the member once it has caught up}
-                replaces: {type: string, description: A voter to remove when the new member is promoted}
+                replaces: {type: string, description: A member whose place the new one takes}
                 site:
                   type: string
                   pattern: "^([A-Za-z0-9][A-Za-z0-9._-]{0,63})?$"
-                  default: default
-                  description: Only the active site's members vote
+                  description: Only the active site's members vote. Required if there are several, unless `replaces` is set
       responses:
         "200": {$ref: "#/components/responses/Members"}
         "400": {$ref: "#/components/responses/BadRequest"}

@@ -324,7 +324,7 @@ class Removed(FastKVError):
 class WrongDisk(FastKVError):
     """The cluster knows this node with a different disk: its data directory was wiped, or two nodes share an ID.
 
-    Remove the member and add it again: a node that has lost acknowledged entries must not vote.
+    Run `fastkv member replace`: a node that has lost acknowledged entries must not vote.
     """
 
     code = "WRONG_DISK"

@@ -55,7 +55,7 @@ def test_a_wiped_node_is_refused_until_it_is_removed_and_added(small_logs):
     shutil.rmtree(wiped.data_path)
     wiped.start()
     eventually(lambda: "another data directory" in wiped.problems(), what="a refusal")
-    eventually(lambda: "remove the member" in wiped.log_text(), what="the remedy")
+    eventually(lambda: "fastkv member replace" in wiped.log_text(), what="the remedy")
     status, answer = wiped.request("GET", "/readyz")
     assert (status, "membership" in answer["failed"]) == (503, True)
     assert leader.request("DELETE", f"/cluster/members/{wiped.node_id}")[0] == 200

@@ -57,8 +57,8 @@ class PeerIdentities:
             return Status.WRONG_DISK, f"{node_id} is already the ID of this node; node IDs must be unique"
         if self.is_other_disk(node_id, disk, current) and not confirmed:
             return Status.WRONG_DISK, (
-                f"the cluster knows {node_id} {OTHER_DISK}. If it was lost, remove the member "
-                f"({node_id}) and add it again; if two nodes use this ID, stop one of them"
+                f"the cluster knows {node_id} {OTHER_DISK}. If it was lost or reverted, run "
+                f"`fastkv member replace {node_id}`; if two nodes use this ID, stop one of them"
             )
         member = current.get(node_id)
         if member is not None and not member.disk:

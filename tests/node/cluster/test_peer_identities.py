@@ -24,7 +24,7 @@ def test_another_disk_is_another_node() -> None:
     a = PeerIdentities("a", 1)
     status, text = a.hello("b", 7, "there:1", BOTH, BOTH)
     assert status == Status.WRONG_DISK
-    assert "remove the member (b) and add it again" in text
+    assert "`fastkv member replace b`" in text
     assert a.addresses == {}
 
 
