@@ -57,6 +57,8 @@ def test_a_split_waits_for_each_site_and_outlasts_its_promotion(deployment):
     assert get(*source.site("b"), HIGH) == "new"
 
 
+@pytest.mark.long
+@pytest.mark.sample
 def test_the_takeover_and_the_sweep_wait_for_sites_that_fail_after_the_release(deployment):
     (source,), standby = deployment.start(sites="ab", s=2), deployment.add("d", 2, sites="ab")
     deployment.run("put", HIGH, "old")
@@ -83,6 +85,26 @@ def test_the_takeover_and_the_sweep_wait_for_sites_that_fail_after_the_release(d
     eventually(lambda: states(old) == {"s": "serving", "d": "serving"})
 
 
+@pytest.mark.parametrize("protocol_version", [pytest.param(11, marks=pytest.mark.long), 12])
+def test_the_newer_shard_is_preferred_to_a_source_with_an_older_disk(tmp_path, protocol_version):
+    with Deployment(tmp_path, settings={"cluster": {"protocol_version": protocol_version}}) as deployment:
+        (source,) = deployment.start(s=1)
+        (node,) = source
+        node.stop()
+        shutil.copytree(node.data_path, tmp_path / "before")
+        source.start()
+        standby = deployment.split(source, deployment.add("d"))
+        node.kill()
+        shutil.rmtree(node.data_path)
+        (tmp_path / "before").rename(node.data_path)
+        source.start()
+        eventually(lambda: node.metric("shard_conflicts"))
+        row = deployment.status(source)["s"]
+        assert row["state"] == ("yielded" if protocol_version == 12 else "serving")
+        assert row["advice"].endswith(f"`fastkv shard init {standby.endpoints} {source.endpoints} --prefer d`")
+
+
+@pytest.mark.long
 def test_a_source_that_has_gone_back_yields_and_the_advice_loses_nothing(deployment, tmp_path):
     (source,), standby = deployment.start(sites="ab", s=2), deployment.add("d", 2, sites="ab")
     (reverted,) = source.site("b")
@@ -123,6 +145,7 @@ def test_a_source_that_has_gone_back_yields_and_the_advice_loses_nothing(deploym
     assert get(*copy, HIGH + "stray") == "written"
 
 
+@pytest.mark.long
 def test_init_needs_equal_sites_and_names_a_site_that_lacks_it(deployment):
     both, lone = deployment.add("s", 2, sites="ab"), deployment.add("lone")
     both.start(), lone.start()

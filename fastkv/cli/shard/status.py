@@ -78,6 +78,8 @@ async def survey(clusters: Clusters, endpoints: str) -> list[Row]:
             row.advice += f". If those are not needed, stop its nodes. To serve them, {commands}"
         elif row.state == ShardStage.YIELDED:
             row.advice += _advise_yielded(clusters, row, rows)
+        elif row.state == ShardStage.CANCELLED and len(row.shard.sites) > 1:
+            row.advice += ". After a promotion, first rejoin its old site, which may have taken over and served writes"
         elif row.state == ShardStage.RELEASED and (standby := _find_successor(row, rows)):
             row.advice = TAKEN_OVER.format(standby=standby.shard.name)
     return rows
