@@ -303,22 +303,23 @@ class Contest(Disaster):
         faults = tuple(each for each in with_sites(seed, NO_FEATURES).faults if each[0] != "wrong wall clock")
         sites, changes = ("a", "b", "c")[: 2 + seed % 2], (("transfer", 3), ("clean stop", 3))
         super().__init__(seed, sites=sites, changes=changes, faults=faults, think_us=60 * MS)
-        self.has_conflict = False
+        self._raised: set[str] = set()
+        """The nodes whose promotions are timed."""
         self._may_rejoin = True
         self._survivor = ""
 
     def _is_ready(self) -> bool:
         rafts = [machine.process.raft for machine in self.endpoints if machine.process is not None]
-        is_raised = len(rafts) == NODES and all(raft.history.oldest.version == PROTOCOL_VERSION for raft in rafts)
-        return is_raised and super()._is_ready()
+        self._raised |= {raft.node_id for raft in rafts if raft.membership.version == PROTOCOL_VERSION}
+        return len(self._raised) == NODES
 
     def _strike(self) -> None:
         self.network.has_link_between_sites = self._may_rejoin = False
         order = self._rng.choices(self.plan.sites, k=self._rng.randint(1, 2))
         order.append(self._rng.choice([site for site in self.plan.sites if site != order[-1]]))
         ahead_ms, pause_us = self._rng.choice([(0, 0), (0, 2500 * MS), (0, 2500 * MS), (60_000, 0)])
-        for site in order:
-            if site == order[-1] and pause_us:      # promotions in quick succession run ahead of the clock
+        for number, site in enumerate(order, 1):
+            if number == len(order) and pause_us:      # promotions in quick succession run ahead of the clock
                 ahead_us = (Promotion("", max(self.oracle.oracles), 0).time_ms - self.endpoints[0].wall_ms()) * MS
                 self.events.run(self.events.now + max(0, ahead_us) + pause_us)
             for machine in self.endpoints:
@@ -331,10 +332,10 @@ class Contest(Disaster):
             if pause_us:
                 raise Violation(f"order: sites were promoted as {order}, and {self.oracle.membership.active_site} wins")
             self._require(self._reports_conflict, "a conflict is reported")
-            self.has_conflict = True
             self._begin_epoch_in(order[-1])
-        elif pause_us and self._wait(5, self._reports_conflict):
-            raise Violation(f"a conflict is reported, although {order[-1]} was promoted much later")
+        elif pause_us:
+            self._wait(5)
+            self._require(lambda: not self._reports_conflict(), "no conflict is reported")
         self._survivor, self._may_rejoin = order[-1], True
 
     def _reports_conflict(self) -> bool:

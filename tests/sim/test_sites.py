@@ -65,7 +65,7 @@ def ignore_the_time(term, site_number, wall_ms):
 
 
 CONTEST_BUGS = {
-    "the names decide": (mock.patch.object(rivals, "next_epoch", ignore_the_time), "order|a conflict is reported"),
+    "the names decide": (mock.patch.object(rivals, "next_epoch", ignore_the_time), "order|until no conflict"),
     "no conflict": (mock.patch.object(rivals, "are_unordered", return_value=False), "until a conflict is reported"),
 }
 

@@ -40,8 +40,7 @@ class Rivals:
         raft, now, own_ms = self._raft, self._ticks.now, self._time.read_clocks().wall_ms
         members = raft.membership.members_in(site)
         clocks_ms = [own_ms] if raft.node_id in members else []
-        known = self._gossip.recent_statuses(now) if clocks_ms else self._statuses
-        for peer, status in known.items():
+        for peer, status in self._gossip.recent_statuses(now).items():
             if peer in members and status.clocks is not None:
                 clocks_ms.append(status.clocks.wall_ms + round((now - status.received_tick) * self._tick_ms))
         return median_low(clocks_ms or [own_ms])
