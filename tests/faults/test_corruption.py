@@ -173,17 +173,29 @@ def has_all(node: Node, acknowledged: dict[bytes, bytes]) -> None:
         assert {item.key: item.value for item in kv.scan()} == acknowledged
 
 
-@pytest.mark.parametrize("name", [*(f"log: {name}" for name in LOG), *(f"store: {name}" for name in STORE)])
+@pytest.mark.parametrize("name", LOG)
 @pytest.mark.sample
 def test_corrupt_data_is_rejected(stopped: Stopped, tmp_path: Path, name: str) -> None:
-    part, _, kind = name.partition(": ")
-    node, said = started(stopped, tmp_path, (LOG if part == "log" else STORE)[kind], seed=len(name))
+    node, said = started(stopped, tmp_path, LOG[name], seed=len(name))
     try:
         assert not node.running, "it serves"
         assert node.process.returncode == REFUSED, said
         assert "fastkv check" in said
         assert "fastkv repair" in said
         assert "Traceback" not in said
+    finally:
+        node.kill()
+
+
+@pytest.mark.parametrize("name", STORE)
+def test_a_corrupt_store_is_reported_and_rebuilt_from_the_log(stopped: Stopped, tmp_path: Path, name: str) -> None:
+    node, said = started(stopped, tmp_path, STORE[name], seed=len(name))
+    try:
+        assert node.running, said
+        assert "data.mdb is corrupt" in said
+        assert "rebuilding the store from the log" in said
+        assert "Traceback" not in said
+        has_all(node, stopped.acknowledged)
     finally:
         node.kill()
 

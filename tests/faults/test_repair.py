@@ -192,10 +192,10 @@ def test_a_store_is_rebuilt_from_an_intact_log(tmp_path: Path) -> None:
         before = node.health()["state_hash"]
         assert node.stop() == 0
         damage_store(node)
-        refused(node, "data.mdb is corrupt")
         assert fastkv_command("repair", str(node.data_path), "--yes")["repair"]["kind"] == "replay"
         node.start()
         cluster.leader()
+        assert "is corrupt" not in node.log_text(), "the node had to repair itself"
         assert node.get("k5")[1]["value"].startswith("55 ")
         assert node.health()["state_hash"] == before
 
