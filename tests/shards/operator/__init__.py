@@ -4,5 +4,6 @@
 * `model`: what must be true; `probes`: what the nodes do; `checks`: compares both with the commands' output
 * `advice`: follows `fastkv shard status`
 * `machines`: the clusters and the commands' processes; `launcher`: kills a command between two of its steps
-* `reverts`: the product with one fix removed
+* `faults`: what a check can report; `reverts`: the fixes to remove, which `edits` does in a copy of the product
+* `sites`: the same kind of test for a cluster with sites
 """

@@ -18,6 +18,10 @@ class Edit(NamedTuple):
     old: str
     new: str
 
+    @property
+    def applies(self) -> bool:
+        return self.old in (PACKAGE / self.file).read_text()
+
 
 class Revert[Plan](NamedTuple):
     edits: tuple[Edit, ...]

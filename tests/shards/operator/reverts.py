@@ -13,7 +13,7 @@ NO_STANDBY_CHECK = skip("cli/shard/split.py", "await self._check_nodes(found)")
 ONLY_THE_FIRST_CHANGES_USERS = Edit("service/shards/service.py", "self._node.guard.auth_required or is_", "is_")
 THE_FIRST_WINS = Edit(
     "service/shards/users.py",
-    "merge(ours, theirs, record.deployment, prefer_theirs=prefer_theirs)",
+    "merge(ours, theirs, deployment, prefer_theirs=prefer_theirs)",
     "theirs if prefer_theirs else ours",
 )
 
@@ -74,7 +74,7 @@ REVERTS = {
         (Fault.NO_REVOCATION,),
     ),
     "revocation-hides-an-unreached-shard": Revert(
-        (never("cli/auth.py", 'unreached := response.get("unreached")'),),
+        (never("cli/auth.py", "message := describe_unreached(response)"),),
         Plan(episodes=("outage",), victim=1),
         (Fault.LATE_REVOCATION,),
     ),

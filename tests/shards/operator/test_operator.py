@@ -71,5 +71,4 @@ def test_a_fault_of_release_0_5_0_is_found(run, name):
 
 
 def test_the_reverts_still_apply():
-    edits = {edit for revert in REVERTS.values() for edit in revert.edits}
-    assert not [edit for edit in edits if edit.old not in (PACKAGE / edit.file).read_text()]
+    assert not [edit for revert in REVERTS.values() for edit in revert.edits if not edit.applies]
