@@ -13,7 +13,7 @@ class Peers:
 
     def __init__(self, parts: Components) -> None:
         self._parts = parts
-        self._reverts = RevertDetector(parts.raft, parts.parameters.disk)
+        self._reverts = RevertDetector(parts.raft, parts.installer, parts.parameters.disk)
         self._campaigns_first = False
         """Whether this node starts a new cluster's first election as soon as the members have met."""
 
