@@ -23,9 +23,14 @@ from fastkv.kv.range_reads import RangeReaders
 from fastkv.kv.scan_views import ScanViews
 from fastkv.kv.scanner import Scanner
 from fastkv.kv.store import HistoryStore, Store, StoreMeta
-from fastkv.model.capabilities import UNKNOWN, Capabilities
+from fastkv.model.capabilities import UNKNOWN, Capabilities, capabilities_of
 from fastkv.model.raft_log_types import Segment
 from fastkv.model.sites import Promotion, epoch_of, is_timed, untimed_first_revision
+
+
+def _tracks_deletions(membership: bytes) -> bool:
+    """Return whether a cluster has sites, so that an import of lost keys may ask what it deleted (docs/adr/0174)."""
+    return b'"site":' in membership and capabilities_of(json.loads(membership).get("version", 0)).timed_epochs
 
 
 class StateMachine:
@@ -152,6 +157,8 @@ class StateMachine:
         if segment.config is not None:
             old_clock = self.revision_clock
             self._set_membership(segment.config)
+            if _tracks_deletions(segment.config):
+                table.track_deletions()
             if epoch_of(segment.term) > epoch_of(self.applied_term):
                 self._begin_epoch(epoch_of(segment.term))
             elif self.revision_clock > old_clock:

@@ -165,6 +165,9 @@ class State:
                 self.offset_ms = int.from_bytes(body[24:], "little", signed=True)
         if kind == Kind.ENTRY_CONFIG and b'"version"' in body:
             self.version = json.loads(body)["version"]
+        if kind == Kind.ENTRY_CONFIG and b'"site":' in body and self.version >= 12:
+            self.deletions.enabled = True
+            self.deletions.commit([], self.revision)
         if kind == Kind.ENTRY_CONFIG and b'"promotions"' in body:
             self.enter_epoch(*json.loads(body)["promotions"][-1][1:])
         if kind == Kind.ENTRY_EFFECTS:
@@ -186,9 +189,6 @@ class State:
     def enter_epoch(self, epoch: int, _revision: int, _overrides: int = 0, first_revision: int = 0) -> None:
         if epoch > self.epoch:
             self.epoch = epoch
-            if self.version >= 12:
-                self.deletions.enabled = True
-                self.deletions.commit([], self.revision)
             untimed = max(self.revision // BLOCK + 2, 2 * epoch) * BLOCK
             self.revision = self.compact_revision = max(first_revision or untimed, self.revision + 1)
             self.epoch_revision = self.revision

@@ -77,7 +77,7 @@ def test_the_active_site_is_promoted_again_while_the_other_may_have_been(tmp_pat
         start([b])
         eventually(lambda: is_superseded(b), what="the first contact")
         assert "`fastkv site rejoin b`" in sites.attempt([a], "site", "status").stderr
-        sites.run([a], "import", sites.rejoin("b")["file"], "--assume-new")
+        sites.run([a], "import", sites.rejoin("b")["file"])
         assert [b.get(key)[1]["value"] for key in ("in-a", "in-b")] == ["kept", "saved"]
 
 

@@ -181,13 +181,16 @@ cdef class Table(Keyspace):
         self.points = HashPoints()
         self.find_first_timer()
 
+    def track_deletions(self):
+        """Create the table of deletion revisions, unless it exists. Call it only while applying an entry."""
+        if self.deletions.revisions is None:
+            self.deletions.commit(self.revision)
+
     def skip_revisions(self, uint64_t revision, *, bint compacts=True):
         """Continue at a much later revision, and without the history, so that no reader can continue across the gap.
 
         Without `compacts`, the compaction revision and therefore the state hash stay the same.
         """
-        if compacts and self.limits.version >= TIMED_EPOCHS_VERSION and self.deletions.revisions is None:
-            self.deletions.commit(self.revision)        # an import of the lost keys asks which were deleted since
         self.revision = revision
         self.history = History(revision)
         if compacts:
