@@ -118,12 +118,10 @@ class Follower:
     # -- members -------------------------------------------------------------------------------------------------------
 
     def _member_ways(self, node: Node, text: str) -> Ways:
-        if f"remove the member ({node.node_id}) and add it again" in text:
-            for serving in self._operator.serving(shard=cluster_of(node))[:1]:
-                yield f"{label(node)}: {text}", partial(self._replace, node, serving)
-
-    def _replace(self, node: Node, serving: Node) -> None:
-        self._operator.run(serving.site, "member", "replace", node.node_id, shard=cluster_of(node))
+        name = cluster_of(node)
+        for words, serving in product(commands_in(text), self._operator.serving(shard=name)[:1]):
+            if words[:2] == ["member", "replace"]:
+                yield f"{name}: {' '.join(words)}", partial(self._operator.run, serving.site, *words, shard=name)
 
     def _ways_back_in(self, serving: Node) -> Ways:
         """Yield a step for each node of a cluster that has exited, or that is no member."""
