@@ -16,12 +16,11 @@ from fastkv.client.dialer import Dialer
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.settings import Settings
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
-from fastkv.codec import Kind, Opcode, Status, encode_command
+from fastkv.codec import Opcode, Status
 from fastkv.errors import FastKVError, OutcomeUnknown, Unavailable, error_for
 from fastkv.model.shard_map import Shard
 from fastkv.wire.client import RESERVE_CLIENT_ID
-from fastkv.wire.shards import STANDBY
-from fastkv.wire.transactions import encode_transaction
+from fastkv.wire.shards import STANDBY, Ask
 
 
 class Identity(NamedTuple):
@@ -93,9 +92,9 @@ def send_admin(node: Identity, request: dict[str, Any], timeout_s: float) -> Non
 def is_current(node: Identity, timeout_s: float) -> bool:
     """Return whether this very node serves a linearizable read, for which a quorum must confirm its leader."""
     settings = _settings(timeout_s, node.cluster)
-    read = encode_command(Kind.ENTRY_TXN, b"", encode_transaction([], []))      # without keys, it needs no permission
+    read = bytes([Ask.CURRENT_DESCRIPTION])     # it needs no permission, and a standby does not hold it back
     try:
-        reply = asyncio.run(_request(node.address, settings, Opcode.TXN, read, settings.connect_timeout_s))
+        reply = asyncio.run(_request(node.address, settings, Opcode.SHARD, read, settings.connect_timeout_s))
     except (OSError, FastKVError, ConnectionLostError, DeadlinePassedError):
         return False
     return reply.status == Status.OK

@@ -15,7 +15,7 @@ class Remedy(StrEnum):
     PEER = "Stop no other node. Check that the peer runs, and that its address in `fastkv member list` is reachable."
     READINESS = "Stop no other node. Run `fastkv inspect status`, and check this node's network, disk and CPU."
     SHARD = "Run `fastkv shard status`. Restart the shard's nodes, or finish or cancel the split."
-    SITE = "Run `fastkv site status`. After a promotion, `fastkv site rejoin` saves this node's writes, and empties it."
+    SITE = "Keep this node's data, which may have the only copy of some writes. `fastkv site status` says what to do."
     DISK = "Delete keys and run `fastkv defrag`, or enlarge the disk. Never delete files in the data directory."
     SNAPSHOT = "Check this node's free disk space, and its network. It retries by itself."
     REPEATED_SNAPSHOT = f"{snapshot_attempts.REMEDY}."

@@ -75,6 +75,7 @@ def test_the_import_restores_exactly_the_keys_that_the_promoted_site_has_not_cha
         assert values(node, "older", "missing") == ["unrelated", "paid"]
 
 
+@pytest.mark.long
 def test_without_the_history_a_key_that_may_have_been_deleted_is_refused(tmp_path):
     def lose_history():
         assert [node.stop() for node in sites.cluster] == [0, 0]
@@ -106,7 +107,7 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
             replicate(*sites.b)
             kill(sites.b)
             old.delete(*MANY), third.delete(b"\xff"), old.set("lost", "")
-        add_user(sites.a, "merged")
+        add_user(sites.a, "merged", rights=["members"])
         with binary_client(sites.a[0]) as kv:
             kv.admin({"do": "quota", "bytes": 1 << 30})
         kill(sites.a)
@@ -121,6 +122,8 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
         for text in "saved: 1 keys", "31 deletions", "deleted 'many:0'", "quota is missing in the active site":
             assert text in asked.stdout
         assert "merged" not in asked.stdout
+        denied = run("site", "rejoin", "a", "--save", str(file), "--yes", env=cli_environment(sites.a[0], "merged"))
+        assert (denied.exit_code != Exit.DONE, "permission" in denied.stderr) == (True, True), denied.output
         unwritable = "--save", tmp_path / "missing" / "lost.rdb", "--yes"
         assert "cannot write" in sites.refusal(sites.a, "site", "rejoin", "a", *unwritable)
         (tmp_path / "taken").write_text("precious")

@@ -3,9 +3,13 @@
 import json
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
+from fastkv import ChangeRefused
+from fastkv.chaos.injection.proxy import BLOCKED, Rule
 from fastkv.cli.output import Exit
 from fastkv.codec import Opcode, Status
 from tests.cli.in_process import run
@@ -81,6 +85,7 @@ def test_the_active_site_is_promoted_again_while_the_other_may_have_been(tmp_pat
         assert [b.get(key)[1]["value"] for key in ("in-a", "in-b")] == ["kept", "saved"]
 
 
+@pytest.mark.long
 def test_a_rebuilt_site_is_not_taken_for_the_lost_one(tmp_path):
     with two_sites(tmp_path, 1) as sites:
         (a,), (b,) = sites.a, sites.b
@@ -96,6 +101,22 @@ def test_a_rebuilt_site_is_not_taken_for_the_lost_one(tmp_path):
         assert a.exit_status() == 1
         assert "two separate clusters" in sites.attempt([b], "site", "status").stderr
         assert "its log says how to save its data" in sites.refusal([b], "site", "rejoin", "a", "--yes")
+
+
+@pytest.mark.long
+def test_a_site_is_promoted_after_the_link_has_failed_during_a_switch(tmp_path):
+    with two_sites(tmp_path, 1) as sites, ThreadPoolExecutor() as pool:
+        sites.a[0].put("before", "kept")
+        replicate(*sites.b)
+        sites.set_link(Rule(delay_s=0.3))
+        with binary_client(sites.a[0], timeout=20) as kv:
+            pool.submit(eventually, partial(kv.admin, {"do": "site_switch", "site": "b"}), ignoring=ChangeRefused)
+            eventually(lambda: sites_of(sites.b[0])["b"]["state"] == "switching", every_s=0.001)
+            sites.set_link(BLOCKED)
+        eventually(lambda: sites.attempt(sites.b, "site", "status").exit_code == Exit.UNREACHABLE, what="the outage")
+        assert sites.attempt(sites.b, "site", "promote", "b").exit_code == Exit.USAGE
+        sites.promote("b")
+        assert sites.b[0].get("before")[1]["value"] == "kept"
 
 
 @pytest.mark.long

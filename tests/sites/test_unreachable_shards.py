@@ -51,3 +51,13 @@ def test_each_command_continues_with_the_other_shards_and_a_repetition_finishes(
         assert "deleted after the promotion" in deployment.refusal("import", tmp_path / "lost-high.rdb")
         with deployment.client() as kv:
             assert [item.text for item in kv.scan()] == ["lost"] * 5
+
+
+@pytest.mark.long
+def test_the_standby_of_a_split_is_switched_although_it_holds_reads(tmp_path):
+    with Deployment(tmp_path, settings={"raft": ELECTIONS}) as deployment:
+        (source,), standby = deployment.start(sites="ab", s=2), deployment.add("d", 2, sites="ab")
+        deployment.begin(source, standby).start()
+        switch = "site", "switch", "b", "--endpoints", standby.endpoints
+        eventually(lambda: deployment.attempt(*switch).exit_code == 0, what="the switch")
+        assert standby.leader().site == "b"

@@ -1,6 +1,7 @@
 """`fastkv site rejoin`: saves what only a superseded site has, and then lets its nodes start over as members."""
 
 import os
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count, groupby, islice
@@ -96,7 +97,7 @@ class Rejoin:
             summary = download_rdb(client, out, lambda nbytes: None, target=None, lost_keys=True)
         self._report(
             f"saved {summary.keys:,} keys that {node.node_id} had changed after revision "
-            f"{site_of(node)['lost_after_revision']}; restore them with `fastkv import {file}`"
+            f"{site_of(node)['lost_after_revision']}; restore them with `fastkv import {shlex.quote(str(file))}`"
         )
         for warning in summary.warnings:
             self._report(f"warning: {warning}")
