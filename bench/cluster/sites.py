@@ -107,7 +107,7 @@ def measure_promotion(nodes: Nodes, number: int) -> float:
     for node in nodes.site(old):
         node.start()
     nodes.leader()
-    run_site_command(nodes, old, "rejoin", old, "--save", str(nodes.directory / f"lost-{number}.rdb"))
+    run_site_command(nodes, old, "rejoin", old, "--yes", "--save", str(nodes.directory / f"lost-{number}.rdb"))
     return took_ms
 
 
