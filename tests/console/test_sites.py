@@ -16,3 +16,11 @@ def test_the_table_of_sites(page, tmp_path):
         kill(sites.b)
         page.until_text("#sites", "0 of 1")
         assert float(page.texts("#sites td")[-1].removesuffix(" s")) > 0
+
+
+def test_a_node_without_a_leader_does_not_vouch_for_the_active_site(page, tmp_path):
+    with two_sites(tmp_path, 1) as sites:
+        page.go(f"{sites.b[0].http_url}/console#cluster")
+        page.until_text("#sites", "standby")
+        kill(sites.a)
+        page.until_text("#sites", "active?")

@@ -57,11 +57,12 @@ function memberRow(member) {
 }
 
 /** @param {Overview} view */
-export function showSites({ sites }) {
+export function showSites({ sites, health }) {
   $('sites-card').hidden = !sites.length;
   reconcile($('sites'), sites, ({ name }) => name, siteRow, ({ children: cells }, site) => {
-    setText(cells[1], site.state);
-    cells[1].className = site.state === 'superseded' ? 'bad' : '';
+    // Without a leader, this node may have missed a switch or a promotion.
+    setText(cells[1], health.leader ? site.state : `${site.state}?`);
+    cells[1].className = site.state === 'superseded' || !health.leader ? 'bad' : '';
     setText(cells[2], `${site.reachable.length} of ${site.members.length}`);
     setText(cells[3], site.lag_s === null ? UNKNOWN : `${site.lag_s.toFixed(2)} s`);
     cells[3].className = (site.lag_s ?? Infinity) > SITE_LAG_WARN_S ? 'bad' : '';
