@@ -265,6 +265,8 @@ class SnapshotFetcher:
         """Stop a fetch that is not needed any more, because another leader or feeder still had the entries."""
         if self.active and not self._finishing and index >= self._min_index:
             log.info("stopped fetching a snapshot: the log has caught up with entry %d", self._min_index)
+            if self._incoming is not None:
+                self._incoming.abort()
             self.cancel()
 
     def peer_lost(self, node_id: str) -> None:

@@ -310,10 +310,11 @@ def test_overdue_chunks_are_requested_again_only_if_they_were_lost_and_only_once
 def test_a_fetch_ends_once_the_log_has_the_entries() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
+    links.arrive(2)
     links.fetch.note_commit(4)
-    assert links.fetch.active
+    assert (links.fetch.active, links.store.partial_snapshot() is not None) == (True, True)
     links.fetch.note_commit(5)
-    assert not links.fetch.active
+    assert (links.fetch.active, links.store.partial_snapshot()) == (False, None)
 
 
 def test_bytes_corrupted_in_transit_close_the_link() -> None:
