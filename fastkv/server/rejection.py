@@ -59,6 +59,11 @@ class Rejection:
             ", ".join(f"`{command}`" for command in commands),
         )
         log.warning(
+            "before the export, set FASTKV_USER and FASTKV_PASSWORD if the cluster has users. If it is a shard, run "
+            "`fastkv shard init --undo 127.0.0.1:%d`",
+            server.raft_port,
+        )
+        log.warning(
             "to rejoin, move %s away, start the node with --join, remove it if it is a member, and add it. If this "
             "side is the one to keep, stop the other for good, and on each node delete the record: `rm %s`",
             directory, shlex.quote(str(self._path)),

@@ -15,7 +15,7 @@ from fastkv.offline.restore import RestorePlan, restore
 from tests.cli.in_process import run
 from tests.e2e.members import add, until_voters
 from tests.fixtures import checkouts
-from tests.framework.clients import binary_client
+from tests.framework.clients import ADMIN, binary_client, cli_environment
 from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.framework.security import authority, running_secure_cluster
 from tests.sites.two_sites import ELECTIONS, is_superseded, kill, replicate, start, two_sites
@@ -62,10 +62,10 @@ def advice(node, topic):
     return re.findall("`([^`]+)`", [line for line in node.log_text().splitlines() if topic in line][-1])
 
 
-def run_in_shell(commands, directory):
+def run_in_shell(commands, directory, **variables):
     """Run commands in one shell, and then stop its background job."""
     script = "\n".join(["set -e", "trap 'kill $(jobs -p) || true; wait' EXIT", *commands])
-    environment = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
+    environment = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", **variables}
     done = subprocess.run(["bash", "-c", script], cwd=directory, env=environment, capture_output=True, timeout=300)
     assert done.returncode == 0, done
 
@@ -125,13 +125,31 @@ def test_a_removed_site_stops_for_good_after_a_drill_until_an_operator_deletes_t
         assert keys(a) == {"cut off"}
 
 
+@pytest.mark.long
+def test_the_advice_saves_the_keys_of_a_shard_with_users(tmp_path):
+    (tmp_path / "password").write_text(ADMIN.password)
+    settings = {"shards": {"user": ADMIN.name, "password_file": str(tmp_path / "password")}}
+    with running_secure_cluster(tmp_path, 2, settings=settings) as cluster:
+        removed, kept = cluster
+        variables = cli_environment(kept)
+        done = run("shard", "init", cluster.endpoints, env=variables)
+        assert done.exit_code == 0, done.output
+        put(removed, "saved key")
+        assert run("member", "remove", removed.node_id, env=variables).exit_code == 0
+        assert removed.exit_status() == 0
+        *steps, export = advice(removed, "the data is kept")
+        login = {name: variables[name] for name in ("FASTKV_USER", "FASTKV_PASSWORD")}
+        run_in_shell([*steps, *advice(removed, "before the export"), export], tmp_path, **login)
+        assert b"saved key" in (tmp_path / "fastkv-saved.rdb").read_bytes()
+
+
 def test_a_promotion_overrules_a_removal_by_the_site_that_it_replaces(tmp_path):
     with two_sites(tmp_path, 1, in_process=True) as sites:
         (a,), (b,) = sites.a, sites.b
         replicate(b)
         with sites.cut():
-            sites.run([a], "member", "remove", b.node_id)
             sites.promote("b")
+            sites.run([a], "member", "remove", b.node_id)
         eventually(lambda: is_superseded(a), what="a to stop serving")
         put(b, "k")
 
@@ -216,8 +234,6 @@ def test_empty_nodes_do_not_bootstrap_beside_the_node_that_has_the_data(tmp_path
         put(first, "old")
         start(added)
         eventually(lambda: all("already exists on node-1" in node.problems() for node in added), what="the advice")
-        for node in added:
-            node.pass_ticks(10)
         add(first, added[0])
         until_voters(first, {"node-1", "node-2"})
         assert keys(added[0]) == {"old"}
@@ -232,7 +248,8 @@ def test_a_member_that_is_restored_under_the_same_name_does_not_stop_the_others(
         config = load_config(restored.config, restored.variables(), {})
         restore(RestorePlan(tmp_path / "old", config, keep_name=True))
         restored.start()
-        eventually(lambda: all(reports([node]) for node in others), what="the report")
+        eventually(lambda: all("node-3 refused the connection" in node.log_text() for node in others), what="a refusal")
+        assert all(node.running and reports([node]) for node in others)
         put(others[0], "later")
 
 

@@ -14,7 +14,7 @@ from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, decode_hello, encode_hello_body
 from fastkv.wire.introduction import MAX_DISKS, SAME_NAME, Introduction, Listing
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, set_membership
+from tests.node.peers import acknowledge, receive_status, set_membership
 
 EMPTY = Introduction()
 OLD = Introduction(1, 100, has_log=True, is_established=True, is_viable=True, disks=(1, 2, 3))
@@ -113,6 +113,16 @@ def test_an_empty_node_takes_entries_from_only_one_of_two_clusters(three):
         three.follow("node-2")
     three.follow("node-3")
     assert (three.node.leader, three.node.raft.log.last_index) == ("node-3", 0)
+
+
+@pytest.mark.parametrize(("peer", "campaigns"), [(EMPTY, True), (OLD, False)])
+def test_an_empty_node_does_not_campaign_once_it_has_met_a_log(peer, campaigns):
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
+    assert bench.node.peers.meet("node-3", 3, "", peer)[0] == Status.OK
+    for _ in range(20):
+        receive_status(bench, "node-2", term=0)
+        bench.ticks(10)
+    assert bool(bench.wire.messages()) == campaigns
 
 
 def test_a_meeting_is_reported_until_the_node_returns_empty_or_time_has_passed(three):
