@@ -11,6 +11,7 @@ rejoin          a marker: the next start empties the directory; see `offline.rej
 reverted/       a marker: the next start moves the data into it; see `offline.reverted`
 secured         a marker: the node has run with `auth.enabled`; see `server.secured_data`
 certified       a marker: likewise, with `tls.verify_clients`
+rejected-DISK   why the node must not start: see `server.rejection`
 wal/            the write-ahead log
 store/          the state machine's store
 history/        past changes, if they are kept on disk
