@@ -14,6 +14,8 @@ from tests.sites.two_sites import is_superseded, kill, replicate, start, two_sit
 pytestmark = pytest.mark.e2e
 
 MANY = [f"many:{number}" for number in range(30)]
+LONG = [f"{'x' * 2000}{number}" for number in range(20)]
+"""The store keeps such keys in another form, which must not affect their order."""
 OTHER_DELETIONS = 20_000
 """Enough to reach almost every bucket of the table of deletions."""
 
@@ -102,11 +104,12 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
     file = tmp_path / "lost.rdb"
     with two_sites(tmp_path, 1, secure=True) as sites:
         with redis_client(sites.a[0]) as old, binary_client(sites.a[0], db=3) as third:
-            old.mset(dict.fromkeys(["kept", "deleted there", *MANY], ""))
-            third.put(b"\xff", "")
+            old.mset(dict.fromkeys(["kept", "deleted there", *MANY, *LONG], ""))
+            replicate(*sites.b)
+            third.put(b"\xff", "")      # after a restart, b knows that the entries before this are committed
             replicate(*sites.b)
             kill(sites.b)
-            old.delete(*MANY), third.delete(b"\xff"), old.set("lost", "")
+            old.delete(*MANY, *LONG[::2]), third.delete(b"\xff"), old.set("lost", "")
         add_user(sites.a, "merged", rights=["members"])
         with binary_client(sites.a[0]) as kv:
             kv.admin({"do": "quota", "bytes": 1 << 30})
@@ -119,7 +122,7 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
 
         asked = sites.attempt(sites.a, "site", "rejoin", "a", "--save", file, "--timeout", 60)
         assert asked.exit_code == Exit.USAGE, asked.output
-        for text in "saved: 1 keys", "31 deletions", "deleted 'many:0'", "quota is missing in the active site":
+        for text in "saved: 1 keys", "41 deletions", "deleted 'many:0'", "quota is missing in the active site":
             assert text in asked.stdout
         assert "merged" not in asked.stdout
         denied = run("site", "rejoin", "a", "--save", str(file), "--yes", env=cli_environment(sites.a[0], "merged"))
@@ -133,7 +136,8 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
 
         with open(sites.rejoin("a")["report"]) as report:
             deleted = [line["deleted"] for line in map(json.loads, report) if "deleted" in line]
-        assert deleted == [*({"db": 0, "key": key} for key in sorted(MANY)), {"db": 3, "key_base64": "/w=="}]
+        in_first = [{"db": 0, "key": key} for key in sorted([*MANY, *LONG[::2]])]
+        assert deleted == [*in_first, {"db": 3, "key_base64": "/w=="}]
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ import click
 
 from fastkv.cli.client_factory import client_tls, credentials, trusted_network
 from fastkv.cli.node_identity import Identity
-from fastkv.errors import PermissionDenied, Unavailable, Unsupported
+from fastkv.errors import PermissionDenied, StorageError, Unavailable, Unsupported
 from fastkv.import_export.redis.resp_client import Connection, RespClient
 from fastkv.rdb.lost_keys import INVENTORY_OPTION, LOST_KEYS_OPTION, Divergence
 from fastkv.wire.resp import ReplyError
@@ -83,15 +83,15 @@ def resp_client_of(node: Identity, timeout_s: float) -> RespClient:
 
 
 def _download(node: Identity, timeout_s: float, *, is_superseded: bool) -> _Inventory:
-    file = click.get_current_context().with_resource(tempfile.TemporaryFile())      # noqa: SIM115
-
     def download(connection: Connection) -> None:
         file.seek(0)
         file.truncate()
         connection.call("REPLCONF", INVENTORY_OPTION, 1, LOST_KEYS_OPTION, int(is_superseded))
         file.writelines(connection.sync())
+        file.flush()
 
     try:
+        file = click.get_current_context().with_resource(tempfile.TemporaryFile())      # noqa: SIM115
         with resp_client_of(node, timeout_s) as client:
             client.run(0, download, what=f"the keys of {node.node_id}")
     except ReplyError as error:
@@ -99,4 +99,6 @@ def _download(node: Identity, timeout_s: float, *, is_superseded: bool) -> _Inve
             raise Unsupported(f"the release of {node.node_id} cannot list its keys; upgrade it first") from None
         kind = PermissionDenied if str(error).startswith("NOPERM") else Unavailable
         raise kind(f"{node.node_id} refused to list its keys: {error}") from None
+    except OSError as error:
+        raise StorageError(f"cannot write the keys of {node.node_id} to a temporary file in TMPDIR: {error}") from None
     return _Inventory(file)
