@@ -275,7 +275,9 @@ def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool 
     if peer in state.deferred.entries or (progress.state == PROBE and progress.probing):
         return
     last = _last_for_remote_learner(state, progress) if progress.is_remote_learner else raft.log.last_index
-    while progress.inflight_bytes < parameters.max_inflight_bytes:
+    # A neighbour's messages queue behind its feeder's window. With the same window, it could never draw level.
+    window_bytes = parameters.max_inflight_bytes * (2 if progress.feeder else 1)
+    while progress.inflight_bytes < window_bytes:
         first = progress.next
         if first <= _base_for(raft, state, progress):
             if progress.state != NEEDS_SNAPSHOT:       # otherwise each heartbeat reply repeats the notice

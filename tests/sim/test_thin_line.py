@@ -74,6 +74,18 @@ def test_after_an_outage(world):
     check_crossed_once(world)
 
 
+def test_a_neighbour_draws_level_while_its_feeder_catches_up(world):
+    feeder, neighbour = feeder_of(world), neighbours_of(world)[0]
+    neighbour.crash()
+    world.outage(3)
+    world.pass_time(0.5)
+    neighbour.start()
+    world.pass_time(4)
+    own, feeders = neighbour.process.raft.log.last_index, feeder.process.raft.log.last_index
+    assert (world.oracle.committed - feeders) * VALUE_BYTES > WINDOW_BYTES
+    assert (feeders - own) * VALUE_BYTES < WINDOW_BYTES / 2, "this would cross again if the feeder were lost"
+
+
 def test_after_an_outage_that_outlasts_the_log(compacted):
     compacted.load = 0
     compacted.add_site()
