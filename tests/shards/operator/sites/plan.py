@@ -11,7 +11,8 @@ MOVES = {
     "try_promote {any}": 1,
     "switch {new}": 3,
     "cut {any}": 1,
-    "heal": 4,
+    "heal": 3,
+    "unblock": 2,
     "stop {any}": 1,
     "stop {any} 1": 1,
     "start {any}": 5,
@@ -31,7 +32,7 @@ WITH_ARCHIVE = {"backup {any}": 4, "restore": 8, "backup {other}; restore": 3}
 WITH_TOKENS = {"revoke {old}": 3, "stop {other}; revoke {old}": 2, "revoke {any}": 1}
 WITH_SPLIT = {"split {layout}": 12, "split {layout} twice": 2, "split {old}": 2}
 WITH_SHARDS = {"stop {any} shard1": 3, "stop {any} shard2": 3}
-FOLLOWS = {"heal": "cut", "start": "stop", "revert": "copy", "restore": "backup", "rejoin": "promote"}
+FOLLOWS = {"heal": "cut", "unblock": "cut", "start": "stop", "revert": "copy", "restore": "backup", "rejoin": "promote"}
 """These steps do nothing unless they follow another."""
 COMMANDS = ("promote", "try_promote", "switch", "rejoin", "backup", "revoke")
 """The operator starts a site that is down before running one of these in it."""

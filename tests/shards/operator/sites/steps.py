@@ -94,6 +94,9 @@ class Steps:
     def heal(self) -> None:
         self._world.heal()
 
+    def unblock(self) -> None:
+        self._world.unblock()
+
     def stop(self, site: str, part: str = "") -> None:
         self._world.stop_all(self._world.nodes(site, part))
 

@@ -6,7 +6,7 @@ import signal
 import subprocess
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from itertools import combinations, product
+from itertools import combinations, permutations, product
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -141,6 +141,16 @@ class World(Machines):
         self._apply_cuts()
 
     def heal(self) -> None:
+        """Restore the links after so long that their connections have ended."""
+        for cluster in map(self.clusters.get, self.shards):
+            for one, other in permutations(cluster, 2):
+                if not self.are_linked(one.site, other.site):
+                    cluster.network.lose_in_flight(CLIENTS if self.is_secure else one, other)
+            cluster.network.break_lossy()
+        self.unblock()
+
+    def unblock(self) -> None:
+        """Restore the links so soon that all that was sent meanwhile arrives."""
         self._cuts.clear()
         self._apply_cuts()
 
