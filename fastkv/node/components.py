@@ -153,7 +153,7 @@ class Components:
         fitness = FitnessReporter(raft, self.log, self.fetch, self.installer, self.snapshots)
         self.sender = RaftSender(raft, host.transport, self.staleness, self.relay, fitness)
         self.persistence = Persistence(raft, self.log, self.sender)
-        self.catch_up = CatchUpTracker(parameters, raft)
+        self.catch_up = CatchUpTracker(parameters, raft, self.log)
 
     def _create_redis_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         engine = Engine(

@@ -69,6 +69,15 @@ def test_a_new_site_gets_one_snapshot(compacted):
     assert [machine.process.node.status().snapshots_installed for machine in compacted.b] == [1, 1, 1]
 
 
+def test_the_log_is_kept_although_a_long_election_timeout_tolerates_the_lag(seed):
+    with ThinLine(seed, election_ticks=100, **SHORT_LOG).running() as world:
+        world.keys = KEYS
+        world.pass_time(3)
+        world.add_site()
+        world.wait_until_caught_up()
+        assert [machine.process.node.status().snapshots_installed for machine in world.b] == [1, 1, 1]
+
+
 def test_after_an_outage(world):
     world.outage(2)
     check_crossed_once(world)

@@ -8,8 +8,9 @@ import logging
 from typing import Final
 
 from fastkv.node.interfaces import NodeParameters, PeerStatus
-from fastkv.raft import LEADER, Raft
+from fastkv.raft import LEADER, Raft, leader
 from fastkv.raft.progress import NEEDS_SNAPSHOT, REPLICATE
+from fastkv.storage.interfaces import LogStore
 
 log = logging.getLogger(__name__)
 
@@ -20,8 +21,9 @@ SILENT_TIMEOUTS: Final = 60
 class CatchUpTracker:
     """One node's copy of the list."""
 
-    def __init__(self, parameters: NodeParameters, raft: Raft) -> None:
-        self._raft = raft
+    def __init__(self, parameters: NodeParameters, raft: Raft, store: LogStore) -> None:
+        self._raft, self._store = raft, store
+        self._keep_bytes = parameters.snapshot_log_bytes
         self._tick_ms = parameters.tick_ms
         self._silent_ticks = SILENT_TIMEOUTS * parameters.snapshot_timeout_ticks
         self._until: dict[str, int] = {}
@@ -65,10 +67,21 @@ class CatchUpTracker:
             log.warning("%s has stopped responding while it was catching up; the log is no longer kept for it", peer)
         return has_gained
 
+    def _needs_old_entries(self, peer: str) -> bool:
+        """Return whether a member in another site, which may lag by more, needs more log than is usually kept."""
+        state = self._raft.leader_state
+        if state is None or (progress := state.progress.get(peer)) is None or not progress.is_remote:
+            return False
+        is_active = leader.is_active(self._raft, state, peer)
+        return is_active and progress.match < self._store.retention_index(self._keep_bytes)
+
     def _follow_progress(self, now: int) -> bool:
         raft, has_gained = self._raft, False
         for peer in [peer for peer in self._until if raft.needs_no_backlog(peer)]:
-            del self._until[peer]
+            if self._needs_old_entries(peer):
+                self._until[peer] = now + self._silent_ticks
+            else:
+                del self._until[peer]
         for peer in raft.lagging_followers:
             progress = raft.progress[peer]
             if not progress.has_replied_behind:       # it may have died while it was up to date
