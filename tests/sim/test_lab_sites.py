@@ -1,22 +1,32 @@
-"""A site that is promoted while it catches up waits for nothing that the lost leader has announced."""
+"""Promotions at chosen moments."""
 
 import pytest
 
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv.wire.client import encode_get
+from tests.sim.events import MS
 from tests.sim.lab import Lab
 from tests.sim.sites import Epochs
 
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize("nodes", [2, 6])
-def test_a_site_that_is_promoted_while_it_catches_up_becomes_ready(nodes):
-    lab = Lab(1, nodes=nodes, sites=("a", "b"), patience=30, checkpoint_log_bytes=1 << 30, snapshot_log_bytes=1 << 30)
+def lab_with_sites(**tuning):
+    lab = Lab(1, checkpoint_log_bytes=1 << 30, **tuning)
     lab.network.sites = {machine.node_id: machine.site for machine in lab.all}
-    lab.crash(*lab.all)
+    lab.crash(*lab.all)     # each process reports to the oracle that it started with
     lab.oracle = Epochs(lab)
     lab.start(*lab.all)
+    return lab
+
+
+def promote(process):
+    process.later(0, lambda: (process.node.sites.promote(process.machine.site), process.node.ingress.request_wake()))
+
+
+@pytest.mark.parametrize("nodes", [2, 6])
+def test_a_site_that_is_promoted_while_it_catches_up_becomes_ready(nodes):
+    lab = lab_with_sites(nodes=nodes, sites=("a", "b"), patience=30, snapshot_log_bytes=1 << 30)
     old, new = ([machine for machine in lab.all if machine.site == site] for site in "ab")
     lab.agree(3)
     lab.pass_time(10)
@@ -34,8 +44,28 @@ def test_a_site_that_is_promoted_while_it_catches_up_becomes_ready(nodes):
         del each.log.has_space
     assert process.raft.leader_commit > process.raft.log.last_index + 40
 
-    process.later(0, lambda: (process.node.sites.promote("b"), process.node.ingress.request_wake()))
+    promote(process)
     lab.wait(lambda: all(each.machine.revision > 10**12 for each in parts), "the new epoch")
     lab.wait(lambda: all(each.readiness.check().is_caught_up for each in parts), "readiness")
     assert statuses == [Status.NO_LEADER]
     assert all(index <= each.raft.log.last_index for each in parts for index, _ in each.staleness._marks)
+
+
+def test_a_third_promotion_ends_the_conflict_of_two_others():
+    lab = lab_with_sites(sites=("a", "b", "c"))
+    lab.agree(3)
+    a, b, c = (machine.process for machine in lab.all)
+    lab.wait(lambda: b.state.capabilities.timed_epochs and c.state.capabilities.timed_epochs, "the version")
+    lab.split(*([machine] for machine in lab.all))
+    lab.pass_time(30)
+    promote(b), promote(c)
+    lab.pass_time(5)
+    lab.split(lab.all[:1], lab.all[1:])
+    lab.wait(lambda: all(each.node.sites.describe_node()["conflict"] for each in (b, c)), "the conflict")
+
+    lab.events.run(lab.events.now + 3000 * MS)
+    a.later(0, lambda: (a.node.sites.renew("a", a.raft.term), a.node.ingress.request_wake()))
+    lab.pass_time(5)
+    lab.split(lab.all)
+    lab.wait(lambda: b.raft.term == c.raft.term == a.raft.term, "the first contact")
+    assert [each.node.sites.describe_node()["conflict"] for each in (a, b, c)] == ["", "", ""]

@@ -51,6 +51,8 @@ class Rivals:
         for other in [status.site.promotions for status in self._statuses.values() if status.site]:
             if not own or not other or other[-1] in own:
                 continue
+            if max(own[-1].epoch, other[-1].epoch) < epoch_of(self._raft.term):
+                continue        # a third promotion has superseded both
             clocks_ms = self._read_wall_clock(own[-1].site), self._read_wall_clock(other[-1].site)
             if are_unordered(own, other, now_ms=min(clocks_ms), skew_ms=max(clocks_ms) - min(clocks_ms)):
                 stopped, chosen = sorted((own[-1], other[-1]), key=lambda promotion: promotion.epoch)
