@@ -109,7 +109,7 @@ class Machines(ExitStack):
         nodes, settings = nodes or self._nodes, {"cluster": {"name": name}, **(settings or {})}
         directory = self.directory / name
         directory.mkdir()
-        if nodes == 1:
+        if self._nodes == 1:
             settings["server"] = {"redis_cluster_port": free_ports(1)[0]}
         if self._authority:
             issued = self._authority.node(name, WILDCARD_NODE, [HOST], days=90)

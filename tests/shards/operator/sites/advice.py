@@ -12,6 +12,7 @@ from functools import partial
 from itertools import count, product
 
 from tests.framework.cluster import Node
+from tests.shards.operator.actions import texts_of
 from tests.shards.operator.advice import MIN_ROUNDS, commands_in, ways_in
 from tests.shards.operator.faults import Fault
 from tests.shards.operator.sites.commands import Operator
@@ -19,6 +20,11 @@ from tests.shards.operator.sites.world import cluster_of, label
 
 SETTLE_S = 0.5
 """The pause after a round in which nothing was advised."""
+
+SHARD_STEP = (
+    r"(?i)`fastkv (?:shard init |shard split|snapshot save)[^`]*`|\bstop (?:its nodes|the nodes of (\w+))"
+    r"|delete the standby's data"
+)
 
 Ways = Iterator[tuple[str, Callable[[], object]]]
 
@@ -61,13 +67,13 @@ class Follower:
         self._health = {node: node.health().get("problems", []) for node in world.listening()}
         status = operator.run(self._site, "site", "status")
         self._warnings = status.stderr.splitlines()
-        self._shard_advice = self._ask_shards() if world.plan.shards else {}
+        self._shard_advice = self._ask_shards() if world.plan.shards else []
         serving = operator.serving()
         self.problems = [
             *(f"nothing serves {lane.tag}" for lane, served in operator.checks.served.items() if not served),
             *(f"{label(node)} does not serve" for node in world.nodes() if node not in serving),
             *(f"{label(node)}: {problem}" for node, problems in self._health.items() for problem in problems),
-            *(f"{name} {advice}" for name, advice in self._shard_advice.items()),
+            *(f"{name} {advice}" for name, advice in self._shard_advice),
             *self._warnings,
         ]
         operator.checks.require(status.succeeded or self.problems, Fault.UNEXPLAINED, status.text)
@@ -78,11 +84,11 @@ class Follower:
         seen = [(last.rank, last.number, node.site) for lane, node in pairs if (last := lane.seen.get(node))]
         return max(seen, default=(self._world.sites[0],))[-1]
 
-    def _ask_shards(self) -> dict[str, str]:
+    def _ask_shards(self) -> list[tuple[str, str]]:
         endpoints = ",".join(self._world.endpoints_in(self._site, name) for name in self._world.shards)
         result = self._operator.run(self._site, "shard", "status", "--endpoints", endpoints, "--json")
         rows = result.json.get("shards", ()) if result.stdout else ()
-        return {row["name"]: row["advice"] for row in rows if row["advice"]}
+        return [(row["name"], text) for row in rows for text in texts_of(row)]
 
     def find_ways(self) -> Ways:
         """Yield each thing to do, by its text."""
@@ -92,11 +98,11 @@ class Follower:
             for text in problems:
                 yield from self._site_ways(text)
                 yield from self._member_ways(node, text)
-        for name, advice in self._shard_advice.items():
+        for name, advice in self._shard_advice:
             for way in ways_in(advice):
                 if steps := list(self._shard_steps(name, way)):
                     yield f"{name}: {way}", partial(_run_while_successful, steps)
-        for name in set(self._world.shards) - self._shard_advice.keys():
+        for name in self._world.shards:
             if serving := self._operator.serving(shard=name):
                 yield from self._ways_back_in(serving[0])
         if not all(self._operator.checks.served.values()):
@@ -108,6 +114,7 @@ class Follower:
         for words in commands_in(text):
             match words:
                 case ["site", "rejoin", site, *options] if site in self._world.sites:
+                    options += ["--endpoints", self._world.endpoints_in(self._site)]     # as for the status
                     yield " ".join(words), partial(self._operator.rejoin, site, *options)
                 case ["site", "promote", site] if site in (*self._world.sites, "NAME"):
                     yield " ".join(words), partial(self._promote, self._site if site == "NAME" else site)
@@ -156,8 +163,7 @@ class Follower:
     # -- shards --------------------------------------------------------------------------------------------------------
 
     def _shard_steps(self, name: str, way: str) -> Iterator[Callable[[], bool]]:
-        way = way.partition("or restore it")[0]
-        for match in re.finditer(r"(?i)`fastkv [^`]+`|\bstop (?:its nodes|the nodes of (\w+))", way):
+        for match in re.finditer(SHARD_STEP, way):
             if commands := commands_in(match[0]):
                 yield partial(self._run_shard_command, *commands)
             else:
@@ -169,11 +175,7 @@ class Follower:
             words = [*words, world.endpoints_in(self._site, world.shards[-1])]
         if words[:2] == ["snapshot", "save"] and (file := world.directory / words[2]).exists():
             file.rename(file.with_stem(self._operator.new_name(file.stem)))
-        result = self._operator.run(self._site, *words)
-        if "delete the standby's data" in result.stderr:
-            cancel = partial(self._run_shard_command, ["shard", "split", "cancel", "--shard", world.shards[0]])
-            _run_while_successful([cancel, partial(self._discard, world.shards[-1])])
-        return result.succeeded
+        return self._operator.run(self._site, *words).succeeded
 
     def _discard(self, name: str) -> bool:
         """Delete a cluster that is said to be unused. That excuses no loss of data."""

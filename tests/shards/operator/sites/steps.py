@@ -203,10 +203,15 @@ class Steps:
         self._operator.rejoin(site, "--save", self._operator.new_name("lost") + ".rdb")
 
     def remove(self, site: str) -> None:
-        """Remove a site's members, through the serving site that the operator has chosen last."""
+        """Remove a site's members, through the serving site that the operator has chosen last.
+
+        That is never a removed one: two sides that have removed each other are separate clusters, and never meet.
+        """
+        operator = self._operator
         for node in self._world.nodes(site):
-            if others := [other for other in self._operator.serving(shard=cluster_of(node)) if other.site != site]:
-                self._operator.remove(node, others[0].site)
+            others = [other for other in operator.serving(shard=cluster_of(node)) if other not in operator.removed]
+            if sites := [other.site for other in others if other.site != site]:
+                operator.remove(node, sites[0])
 
     # -- shards --------------------------------------------------------------------------------------------------------
 
