@@ -139,13 +139,14 @@ def test_a_snapshot_and_the_history_cross_once(tmp_path):
 
 
 @pytest.mark.xdist_group("releases")
-@pytest.mark.parametrize("first", "ab")
-def test_the_sites_are_upgraded_node_by_node(tmp_path, first):
+@pytest.mark.parametrize("first_learners", [0, 1])
+def test_the_sites_are_upgraded_node_by_node(tmp_path, first_learners):
     with thin_line(tmp_path) as sites:
         for node in sites.cluster:
             checkouts.start(node, checkouts.build(checkouts.PREVIOUS))
-        features.wait_for_version(sites.a[0], 11)
-        for node in sites.a + sites.b if first == "a" else sites.b + sites.a:
+        for node in sites.cluster:
+            features.wait_for_version(node, 11)
+        for node in sites.b[:first_learners] + sites.a + sites.b[first_learners:]:
             assert node.stop() == 0
             start([node])
             sites.cluster.leader()
@@ -153,6 +154,6 @@ def test_the_sites_are_upgraded_node_by_node(tmp_path, first):
             crossed_bytes = sites.line.crossed_bytes
             sites.fill(2 * MIB)
             sites.cluster.wait_until_equal()
-            if first == "b" or node in sites.b[1:]:     # a feeder needs the new release
+            if node in sites.b[1:]:     # the leader and a feeder have the new release
                 assert sites.line.crossed_bytes - crossed_bytes < 4 * MIB
         features.wait_for_version(sites.a[0], PROTOCOL_VERSION)
