@@ -172,13 +172,16 @@ class Disaster(World):
             each.start()
         self._operate()
         for _ in range(self.STRIKES):
-            if self._wait(200, self._is_ready):
+            if self._wait_until_ready():
                 self._strike()
         self.faults.stop()
         self.operator.settle()
         for worker in self.workers:
             worker.stopped = True
         self.settle()
+
+    def _wait_until_ready(self) -> bool:
+        return self._wait(200, self._is_ready)
 
     def _wait(self, timeouts: int, until: Callable[[], bool] = lambda: False) -> bool:
         """Run for this many election timeouts, or until a condition holds. Return whether it does."""
@@ -315,6 +318,16 @@ class Contest(Disaster):
         """The nodes whose promotions are timed."""
         self._may_rejoin = True
         self._survivor = ""
+
+    def _wait_until_ready(self) -> bool:
+        """Give a distant site a chance if its snapshots outlast both the log and the time between two faults."""
+        if not super()._wait_until_ready():
+            self.plan = replace(self.plan, snapshot_log_bytes=1 << 30)     # from each node's next start
+            self.faults.stop()
+            self._require(self._is_ready, "all nodes have the newest protocol version")
+            self.faults.stopped = False
+            self.faults.start()
+        return True
 
     def _is_ready(self) -> bool:
         rafts = [machine.process.raft for machine in self.endpoints if machine.process is not None]
