@@ -56,6 +56,7 @@ class World(Machines):
             settings |= {"backup": {"archive_dir": str(self.archive), "archive_interval_s": 1}}
         self.add(name, len(layout), settings, sites=layout, proxied=True)
         self.shards.append(name)
+        self.callback(kill_nodes, self.nodes())     # no shard may dial a proxy while that closes
         self._apply_cuts()
         return name
 
