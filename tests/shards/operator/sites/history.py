@@ -71,9 +71,10 @@ class Lane:
         """For each unused promotion, the writes after which the lane may branch."""
 
     def permit_branch(self, nodes: Iterable[Hashable]) -> None:
-        """Let a promotion of these nodes drop what none of them has."""
-        known = [self.seen[node] for node in nodes if node in self.seen]
-        best = max(known, key=lambda write: (write.rank, write.number), default=self.writes[0])
+        """Let a promotion of these nodes drop what none of them has, and serve their side again if it had stopped."""
+        known = {node: self.seen[node] for node in nodes if node in self.seen}
+        self.floors |= {node: write.rank for node, write in known.items()}
+        best = max(known.values(), key=lambda write: (write.rank, write.number), default=self.writes[0])
         self._permits.append({write for write in self.writes.values() if write.includes(best)})
 
     def may_continue(self, write: Write) -> bool:
