@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from fastkv.model.sites import first_term
+from fastkv.model.sites import epoch_of, first_term
 from fastkv.raft import leader, quorum
 from fastkv.raft.messages import (
     APPEND,
@@ -92,7 +92,8 @@ def handle_older_term(raft: Raft, message: Message) -> None:
 
 def _sticks_to_leader(raft: Raft, request: Message) -> bool:
     """Return whether to deny a vote because this node is the leader, or a leader's lease may depend on it."""
-    if not raft.parameters.check_quorum or request.context == TRANSFERRED:
+    may_disrupt = request.kind == VOTE or epoch_of(request.term) > epoch_of(raft.term)
+    if not raft.parameters.check_quorum or (may_disrupt and request.context == TRANSFERRED):
         return False
     may_have_granted = raft.since_leader < raft.parameters.election_ticks or raft.ticks < raft.abstains_until
     return raft.leader_state is not None or may_have_granted

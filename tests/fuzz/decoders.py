@@ -391,6 +391,7 @@ PEER_MESSAGES = {
     "shard description": Decoder(shards.Description.decode, [
         shards.Description("", SHARD, ShardRecord("d", "a", SHARD, (), Split(1, 9)), 1, "", [], "", [], "").encode()
     ]),
+    "lacking sites": Decoder(shards.decode_sites, [shards.encode_sites(["east", "west"])]),
     "shard claim": Decoder(shards.decode_claim, [shards.encode_claim("d", SHARD)]),
     "forwarded http request": Decoder(
         http.HttpRequest.decode,

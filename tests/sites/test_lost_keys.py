@@ -141,6 +141,18 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
 
 
 @pytest.mark.long
+def test_a_rejoin_that_times_out_does_not_claim_that_nothing_was_done(tmp_path, monkeypatch):
+    monkeypatch.setattr("fastkv.cli.site.rejoin.is_current", lambda *_: False)
+    with two_sites(tmp_path) as sites:
+        replicate(*sites.b)
+        with sites.cut():
+            sites.a[0].put("lost", "1")
+            sites.promote("b")
+        result = sites.attempt(sites.a, "site", "rejoin", "a", "--save", tmp_path / "lost.rdb", "--yes", "--wait", "1")
+        assert (result.exit_code, (tmp_path / "lost.rdb").exists()) == (5, True)
+
+
+@pytest.mark.long
 def test_the_same_rejoin_finishes_once_a_node_is_back(tmp_path):
     with two_sites(tmp_path) as sites:
         replicate(*sites.b)

@@ -113,7 +113,7 @@ class Rejoin:
             if not left:
                 break
         else:
-            raise Timeout(
+            raise (OutcomeUnknown if self.diverged else Timeout)(       # a Timeout says that nothing was done
                 f"timed out waiting for {', '.join(sorted(left))} to catch up. Repeat the command to wait longer"
             )
         self._report(f"{', '.join(member.node_id for member in cluster.members)} have caught up with the active site")
@@ -154,7 +154,7 @@ def _find_diverged(cluster: Cluster, site: str) -> tuple[list[Identity], Identit
         elif undecided:
             cause = f"{names_of(undecided)} have no contact with the leader of a promoted site; restore the link"
         elif (active := cluster.confirm(nodes)) is None:
-            cause = "no node of the active site answers with a quorum; run the command where it reaches both sites"
+            cause = "no node of the active site answers with a quorum; list the nodes of both sites in --endpoints"
         elif not diverged and sites_of(active)[site]["state"] == "active":
             cause = f"site {site!r} is active as far as its nodes know. If another site was promoted, restore the link"
         else:

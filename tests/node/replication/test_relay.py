@@ -20,6 +20,8 @@ from fastkv.wire.peer import (
 )
 from tests.raft.harness import Disk, log_of
 
+pytestmark = pytest.mark.interpreted
+
 MESSAGE = Message(APPEND, "a", "x", 3, 1, 1, commit=6, low_water=1, segments=log_of(1, 1, 1, 2, 2, 3)[1:])
 
 

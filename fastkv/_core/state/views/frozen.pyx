@@ -6,6 +6,7 @@ from libc.stdint cimport uint8_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.capacity.key_counts cimport KeyCounts
+from fastkv._core.state.changes.deleted_ranges cimport DeletedRanges
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.leases cimport Leases
 from fastkv._core.state.memory.memtable cimport Record, record_bytes
@@ -36,7 +37,7 @@ cdef class FrozenKeyspace(Keyspace):
         self.store_lookup, self.fetch_queue, self.blocking = table.store_lookup, [], True
         self.history, self.usage, self.quotas, self.recency = table.history, table.usage, table.quotas, table.recency
         self.limits, self.slice_work = table.limits, table.slice_work // SLICE_SHARE
-        self.slots, self.payload = table.slots, WriteBuffer()
+        self.slots, self.payload, self.deleted_ranges = table.slots, WriteBuffer(), DeletedRanges()
         self.leases = Leases()      # only for the log's time
         self.leases.set_time(table.leases.time_ms)
         self.leases.set_offset(table.leases.offset_ms)
