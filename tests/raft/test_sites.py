@@ -201,3 +201,10 @@ def test_only_a_promotion_continues_after_the_last_term_of_an_epoch(cluster):
     cluster.rafts["a"].campaign()
     assert not cluster.rafts["a"].next_ready.send_now
     assert promote(cluster, "a", without=WEST).role == LEADER
+
+
+def test_a_ninth_site_is_refused():
+    full = Membership.of(Member(f"n{number}", site=f"site-{number}") for number in range(MAX_SITES))
+    assert plan(full, AddMember(Member("new", "host:1", "host:2", site="site-7"))).get("new")
+    with pytest.raises(ChangeRefused, match="too many sites: the limit is 8"):
+        plan(full, AddMember(Member("new", "host:1", "host:2", site="another")))
