@@ -142,7 +142,7 @@ JSON_WATCH = ((":path", "/v3/watch"), ("content-type", "application/json"))
 KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
     "Redis connections": (300, lambda at: at.redis(("get", "k"))),
     "names": (300, lambda at: at.redis(("client", "setname", name(1024)))),
-    "reply buffer": (8, lambda at: at.redis(("get", "large/1"))),
+    "reply buffer": (100, lambda at: at.redis(("getrange", "large/1", 0, 30_000))),
     "request buffer": (8, lambda at: at.redis(("exists", *names(100, 4000)))),
     "incomplete command": (2, lambda at: at.redis(then=b"*900000\r\n" + b"$0\r\n\r\n" * 100_000)),
     "tracked prefixes": (3, lambda at: at.redis(track_prefixes())),

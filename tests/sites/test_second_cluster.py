@@ -175,7 +175,8 @@ def test_two_emptied_nodes_of_three_stop_when_the_third_returns(tmp_path):
     with running_cluster(tmp_path, 3, in_process=True, settings={"raft": ELECTIONS}) as cluster:
         *emptied, third = cluster
         put(third, "old")
-        third.kill()
+        replicate(third)        # a write needs only the other two
+        assert third.stop() == 0
         wipe(emptied)
         start(emptied)
         put(emptied[0], "new")
@@ -257,7 +258,8 @@ def test_only_a_peer_with_its_own_certificate_can_stop_a_node(tmp_path):
     with running_secure_cluster(tmp_path, 3, auth=False, in_process=True, settings={"raft": ELECTIONS}) as cluster:
         *emptied, third = cluster
         put(third, "old")
-        third.kill()
+        replicate(third)        # a write needs only the other two
+        assert third.stop() == 0
         wipe(emptied)
         start(emptied)
         put(emptied[0], "new")

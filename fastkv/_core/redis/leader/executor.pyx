@@ -121,7 +121,7 @@ cdef class Executor:
         return bool(self.queue or self.woken or self.workspace.ready or self.ended)
 
     def is_idle(self):
-        """Return whether `run` has nothing to do: no job, garbage, deletion or eviction, and no field that will expire."""
+        """Return whether `run` has nothing to do: no job, garbage or deletion, and no field that will expire."""
         cdef Keyspace table = self.workspace.table
         if len(self.queue) or len(self.woken) or self.workspace.ready or self.ended:
             return False
