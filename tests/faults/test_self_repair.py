@@ -185,7 +185,14 @@ def test_a_store_of_more_than_256_mib_is_protected_by_default(tmp_path: Path) ->
         assert node.stop() == 0
         corrupt(node, *VALUE)
         node.start()
-        eventually(lambda: node.get("balance")[0] == 200, within_s=120, what="the repair")
-        assert node.get("balance")[1]["value"] == VALUE[0].decode()
+
+        def read() -> dict | None:
+            try:
+                status, body = node.get("balance")
+            except OSError:     # it starts, and restarts for the repair
+                return None
+            return body if status == 200 else None
+
+        assert eventually(read, within_s=120, what="the repair")["value"] == VALUE[0].decode()
         assert node.metric("store_last_corruption_timestamp_seconds") > 0
         cluster.wait_until_equal()
