@@ -7,7 +7,7 @@ import pytest
 
 from fastkv.kv.state_machine import StateMachine
 from fastkv.model.sites import next_epoch
-from fastkv.node.cluster import rivals
+from fastkv.node.cluster import other_promotions
 from fastkv.node.cluster.sites import Sites
 from fastkv.node.requests.admission import AdmissionControl
 from fastkv.raft import Membership, Raft, election, promotion
@@ -65,8 +65,12 @@ def ignore_the_time(term, site_number, wall_ms):
 
 
 CONTEST_BUGS = {
-    "the names decide": (mock.patch.object(rivals, "next_epoch", ignore_the_time), "order|until no conflict"),
-    "no conflict": (mock.patch.object(rivals, "are_unordered", return_value=False), "until a conflict is reported"),
+    "the names decide": (
+        mock.patch.object(other_promotions, "next_epoch", ignore_the_time), "order|until no conflict",
+    ),
+    "no conflict": (
+        mock.patch.object(other_promotions, "are_unordered", return_value=False), "until a conflict is reported",
+    ),
 }
 
 

@@ -31,7 +31,7 @@ class Promotion:
 
     def __init__(self, cluster: Cluster, site: str, source: Identity | None, doubt: str = "") -> None:
         self._cluster, self._site = cluster.only(site).answering(), site
-        self._rival_epoch = max(epoch_of_node(node) for node in cluster.first_answers())
+        self._known_epoch = max(epoch_of_node(node) for node in cluster.first_answers())
         self._doubt = doubt
         """Why the site needs a new epoch, although it is active. `source` is then its leader."""
         self.source = source
@@ -91,7 +91,7 @@ class Promotion:
             epoch = max(map(epoch_of_node, nodes), default=0)
             is_renewed = not self._doubt or self.source is None or epoch > epoch_of_node(self.source)
             if is_renewed and (leader := cluster.confirm_leader(nodes, site)) is not None:
-                if epoch < self._rival_epoch:
+                if epoch < self._known_epoch:
                     raise ChangeRefused(
                         f"site {site!r} has a leader, but another site's promotion counts as later, and wins when they "
                         "meet. Check the clocks of both sites, and repeat the command"

@@ -248,7 +248,7 @@ def is_serving(node: Identity) -> bool:
 
 
 def has_leader(node: Identity) -> bool:
-    """Return whether a node believes that it leads, or follows a leader."""
+    """Return whether a node reports that it leads, or follows a leader."""
     return bool(node.status["leader"]) and not site_of(node)["is_superseded"]
 
 

@@ -6,7 +6,7 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.cluster.gossip import Gossip
-from fastkv.node.cluster.rivals import Rivals
+from fastkv.node.cluster.other_promotions import OtherPromotions
 from fastkv.node.interfaces import NodeParameters, SiteReport
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS, StalenessTracker
 from fastkv.raft import LEADER, LEARNER, ChangeRefused, ProposalRefused, Raft
@@ -37,7 +37,7 @@ class Sites:
         self._staleness = staleness
         self._time = time
         self._ticks = ticks
-        self._rivals = Rivals(raft, gossip, time, ticks, parameters.tick_ms)
+        self._others = OtherPromotions(raft, gossip, time, ticks, parameters.tick_ms)
         self._timed_index = 0
         """The last time entry that `log_time` has proposed."""
         self._timed_tick = 0
@@ -139,8 +139,8 @@ class Sites:
             "is_superseded": raft.is_superseded,
             "lost_after_revision": self.lost_after_revision,
             "promoted_at_ms": promotions[-1].time_ms if promotions else None,
-            "conflict": self._rivals.describe_conflict(),
-            "doubt": self._rivals.describe_doubt() if self.own == self._active_site else "",
+            "conflict": self._others.describe_conflict(),
+            "doubt": self._others.describe_doubt() if self.own == self._active_site else "",
         }
 
     def _current_at_ms(self) -> int | None:
@@ -150,7 +150,7 @@ class Sites:
 
     def _find_obstacle(self) -> str:
         now = self._ticks.now
-        if self._raft.is_superseded and self._rivals.describe_conflict():
+        if self._raft.is_superseded and self._others.describe_conflict():
             return ""       # the operator may choose this side
         if self._raft.hears_leader:
             return f"the leader {self._raft.leader} is reachable from {self._raft.node_id}"
@@ -184,7 +184,7 @@ class Sites:
             raise ChangeRefused(f"{self._raft.node_id} is in site {self.own!r}, not {site!r}")
 
     def _campaign(self) -> None:
-        self._raft.promote_site(self._rivals.plan_promotion(self._machine.revision, self._machine.revision_clock))
+        self._raft.promote_site(self._others.plan_promotion(self._machine.revision, self._machine.revision_clock))
 
     @property
     def lost_after_revision(self) -> int | None:
@@ -205,11 +205,11 @@ class Sites:
         """Describe what an operator should look at."""
         raft, configured = self._raft, self._parameters.site
         found = []
-        if conflict := self._rivals.describe_conflict():
+        if conflict := self._others.describe_conflict():
             found.append(conflict)
         elif raft.is_superseded and raft.log.last_index and not raft.verified_index:
             found.append("a site has been promoted without this node, which serves nothing until it has rejoined")
-        elif higher := self._rivals.describe_higher_revisions():
+        elif higher := self._others.describe_higher_revisions():
             found.append(f"{higher}: run `fastkv site promote {raft.membership.active_site}` to skip past them")
         if raft.is_out_of_terms:
             found.append(f"no term is left for an election: run `fastkv site promote {raft.membership.active_site}`")

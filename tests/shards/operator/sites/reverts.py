@@ -4,7 +4,8 @@ from tests.shards.operator.edits import Edit, Revert, never
 from tests.shards.operator.faults import Fault
 from tests.shards.operator.sites.plan import Plan
 
-FOUNDINGS, RIVALS, COMMAND = "node/cluster/foundings.py", "node/cluster/rivals.py", "cli/site/command.py"
+FOUNDINGS, PROMOTIONS = "node/cluster/foundings.py", "node/cluster/other_promotions.py"
+COMMAND = "cli/site/command.py"
 
 ONE_VIEW_IS_PROOF = Edit(
     COMMAND,
@@ -47,14 +48,14 @@ REVERTS = {
         (Fault.LOST_WRITE,),
     ),
     "earlier-promotion-wins": Revert(
-        (Edit(RIVALS, 'return f"site {site!r} is unreachable, and may have been promoted"', 'return ""'),),
+        (Edit(PROMOTIONS, 'return f"site {site!r} is unreachable, and may have been promoted"', 'return ""'),),
         Plan("cut a; promote b; stop b; promote a; start b; heal"),
         (Fault.WRONG_SIDE,),
     ),
     "names-of-sites-decide": Revert(
         (
-            Edit(RIVALS, "next_epoch(raft.term, number, wall_ms)", "next_epoch(raft.term, number)"),
-            Edit(RIVALS, "if are_unordered(", "if False and are_unordered("),
+            Edit(PROMOTIONS, "next_epoch(raft.term, number, wall_ms)", "next_epoch(raft.term, number)"),
+            Edit(PROMOTIONS, "if are_unordered(", "if False and are_unordered("),
         ),
         Plan("stop a; cut c; promote c; promote b; heal", "abc"),
         (Fault.WRONG_SIDE,),

@@ -17,7 +17,7 @@ from fastkv.node.interfaces import PeerStatus
 from fastkv.raft import Raft, quorum
 
 
-class Rivals:
+class OtherPromotions:
     """Compares this node's promotions with those in its peers' statuses."""
 
     def __init__(self, raft: Raft, gossip: Gossip, time: ClusterTime, ticks: Ticks, tick_ms: float) -> None:
@@ -30,7 +30,7 @@ class Rivals:
         """The last status of each member, however old: a conflict does not end when one side stops."""
         return {peer: status for peer, status in self._gossip.last_statuses().items() if peer in self._raft.peers}
 
-    def _find_rivals(self) -> list[Promotion]:
+    def _find_missing(self) -> list[Promotion]:
         """Return the peers' last promotions that are not in this node's log."""
         reported = [each.site.promotions[-1] for each in self._statuses.values() if each.site and each.site.promotions]
         return [promotion for promotion in reported if promotion not in self._raft.membership.promotions]
@@ -66,9 +66,9 @@ class Rivals:
     def describe_higher_revisions(self) -> str:
         """Explain that an epoch which this log has superseded began at a higher revision; empty if none did."""
         own = self._raft.membership.promotions
-        for rival in self._find_rivals():
-            if own and rival.epoch < own[-1].epoch and rival.start > own[-1].start:
-                return f"site {rival.site!r} has issued higher revisions and fencing tokens than site {own[-1].site!r}"
+        for other in self._find_missing():
+            if own and other.epoch < own[-1].epoch and other.start > own[-1].start:
+                return f"site {other.site!r} has issued higher revisions and fencing tokens than site {own[-1].site!r}"
         return ""
 
     def describe_doubt(self) -> str:
@@ -84,7 +84,7 @@ class Rivals:
 
     def plan_promotion(self, revision: int, revision_clock: int) -> Promotion:
         """Return the promotion of this node's site, from the revision and the clock of its applied state."""
-        raft, membership, rivals = self._raft, self._raft.membership, self._find_rivals()
+        raft, membership, missing = self._raft, self._raft.membership, self._find_missing()
         site = membership.site_of(raft.node_id)
         number, known_epoch = membership.sites.index(site), epoch_of(raft.term)
         wall_ms = self._read_wall_clock(site) if capabilities_of(membership.version).timed_epochs else None
@@ -97,11 +97,11 @@ class Rivals:
             promoted_revision(revision, revision_clock, clock, steps=steps),
             # The log's last promotion may not be applied yet.
             *(promoted_revision(each.start, clock, clock, steps=steps) for each in membership.promotions[-1:]),
-            *(promoted_revision(each.start, clock, clock) for each in rivals),
+            *(promoted_revision(each.start, clock, clock) for each in missing),
             revision + 1,
         )
         lost_to = known_epoch if raft.is_superseded and known_epoch % MAX_SITES != number else 0
-        overrides = max([lost_to, *(rival.epoch for rival in rivals)])
+        overrides = max([lost_to, *(other.epoch for other in missing)])
         return Promotion(site, epoch, revision, overrides, first_revision)
 
     def _is_only_site_in_epoch(self, site: str) -> bool:
