@@ -2,7 +2,7 @@
 
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +15,9 @@ from fastkv.cli.site.failures import Failures
 from fastkv.cli.site.promote import Promotion, plan_promotion
 from fastkv.cli.site.rejoin import Rejoin
 from fastkv.cli.site.status import ClusterStatus, find_status
-from fastkv.cli.site.survey import Cluster, Report, find_clusters, sites_of
+from fastkv.cli.site.survey import Cluster, Report, find_clusters, lists_other_shards, sites_of
 from fastkv.cli.site.switch import check_switch, switch
+from fastkv.errors import Unavailable
 
 SPLIT_STATES = ("splitting", "released")
 
@@ -31,10 +32,19 @@ def _reporter(as_json: bool) -> Report:
     return lambda line: click.echo(line, err=as_json)
 
 
-def _find(endpoints: str, timeout_s: float, as_json: bool) -> tuple[dict[str, Cluster], Failures]:
-    with exit_on_error(as_json=as_json):
-        clusters = find_clusters(endpoints, timeout_s)
-    return clusters, Failures(clusters)
+def _find(endpoints: str, timeout_s: float, failures: Failures, as_json: bool) -> Iterator[dict[str, Cluster]]:
+    """Yield the clusters and, once the caller has handled them, the shards that their nodes have learned of since.
+
+    A restarted node may not apply its shard record until it has a leader, which the caller waits for or creates.
+    """
+    known = failures.clusters
+    while not known or any(lists_other_shards(cluster, known) for cluster in known.values()):
+        with exit_on_error(as_json=as_json):
+            found = {name: each for name, each in find_clusters(endpoints, timeout_s).items() if name not in known}
+            if not found:
+                raise Unavailable("the shards have changed meanwhile, so one may be left out; repeat the command")
+        known |= found
+        yield found
 
 
 def _confirm(question: str, failures: Failures, as_json: bool) -> None:
@@ -71,8 +81,10 @@ def status(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv site status --json
     """
-    clusters, failures = _find(endpoints, timeout_s, as_json)
-    found = list(failures.each(clusters, find_status).values())
+    failures = Failures()
+    found: list[ClusterStatus] = []
+    for clusters in _find(endpoints, timeout_s, failures, as_json):
+        found += failures.each(clusters, find_status).values()
     if found and not as_json:
         _print_status(found)
     for each in found:
@@ -92,7 +104,7 @@ def _print_status(clusters: list[ClusterStatus]) -> None:
             reachable = f"{len(each['reachable'])} of {len(each['members'])}"
             cells = found.cluster.name, each["name"], state, reachable, lag, ", ".join(each["members"])
             rows.append((cells, {"active": "green", "superseded": "red"}.get(state)))
-    kind = "shard" if clusters[0].cluster.is_shard else "cluster"
+    kind = "shard" if any(found.cluster.is_shard for found in clusters) else "cluster"
     print_table((kind, "site", "state", "reachable", "lag, s", "members"), rows)
 
 
@@ -111,9 +123,11 @@ def switch_site(name: str, wait_s: float, endpoints: str, timeout_s: float, as_j
     Example:
       fastkv site switch b
     """
-    clusters, failures = _find(endpoints, timeout_s, as_json)
-    ready = failures.each(clusters, lambda cluster: check_switch(cluster, name))
-    leaders = failures.each(ready, lambda cluster: switch(cluster, name, wait_s, _reporter(as_json)))
+    failures = Failures()
+    leaders: dict[str, str] = {}
+    for clusters in _find(endpoints, timeout_s, failures, as_json):
+        ready = failures.each(clusters, lambda cluster: check_switch(cluster, name))
+        leaders |= failures.each(ready, lambda cluster: switch(cluster, name, wait_s, _reporter(as_json)))
     failures.finish({"site": name, "leaders": leaders}, as_json=as_json)
 
 
@@ -136,21 +150,24 @@ def promote_site(name: str, yes: bool, wait_s: float, endpoints: str, timeout_s:
     Example:
       fastkv site promote b --endpoints localhost:9004,localhost:9005,localhost:9006
     """
-    report = _reporter(as_json)
-    clusters, failures = _find(endpoints, timeout_s, as_json)
-    plans = failures.each(clusters, lambda cluster: plan_promotion(cluster, name, wait_s))
-    for cluster, plan in plans.items():
-        if strangers := clusters[cluster].describe_strangers():
-            warn(clusters[cluster].label + strangers)
-        report(plan.describe())
-    if not yes and any(plan.source for plan in plans.values()):
-        _confirm(f"Promote site {name}?", failures, as_json)
-    started = failures.each(plans, Promotion.start)     # the shards hold their elections at the same time
-    leaders = failures.each(started, lambda plan: plan.wait(wait_s, report))
-    shards = [shard for plan in plans.values() if plan.source for shard in plan.source.status.get("shards", ())]
+    report, failures = _reporter(as_json), Failures()
+    started: dict[str, Promotion] = {}
+    leaders: dict[str, str] = {}
+    for clusters in _find(endpoints, timeout_s, failures, as_json):
+        plans = failures.each(clusters, lambda cluster: plan_promotion(cluster, name, wait_s))
+        for cluster, plan in plans.items():
+            if strangers := clusters[cluster].describe_strangers():
+                warn(clusters[cluster].label + strangers)
+            report(plan.describe())
+        if not yes and any(plan.source for plan in plans.values()):
+            _confirm(f"Promote site {name}?", failures, as_json)
+        campaigning = failures.each(plans, Promotion.start)     # the shards hold their elections at the same time
+        leaders |= failures.each(campaigning, lambda plan: plan.wait(wait_s, report))
+        started |= campaigning
+    shards = [shard for plan in started.values() if plan.source for shard in plan.source.status.get("shards", ())]
     if splitting := sorted({shard["name"] for shard in shards if shard["state"] in SPLIT_STATES}):
         warn(f"the split of {', '.join(splitting)} may have lost steps: see `fastkv shard status`, and cancel it")
-    promoted = [plans[cluster].to_json() for cluster in leaders]
+    promoted = [started[cluster].to_json() for cluster in leaders]
     failures.finish({"site": name, "leaders": leaders, "clusters": promoted}, as_json=as_json)
 
 
@@ -179,13 +196,15 @@ def rejoin_site(
       fastkv site rejoin a --save lost.rdb
     """
     path = file or Path(time.strftime("lost-%Y-%m-%d-%H%M%S.rdb", time.gmtime()))
-    report = _reporter(as_json)
-    clusters, failures = _find(endpoints, timeout_s, as_json)
-    plans = failures.each(clusters, lambda cluster: Rejoin(cluster, name, path, report))
-    for plan in plans.values():
-        plan.announce()
-    if not yes and any(plan.diverged for plan in plans.values()):
-        _confirm(f"Delete the data of site {name}?", failures, as_json)
-    started = failures.each(plans, Rejoin.start)
-    failures.each(started, lambda plan: plan.wait(wait_s))
-    failures.finish({"site": name, "clusters": [plan.to_json() for plan in started.values()]}, as_json=as_json)
+    report, failures = _reporter(as_json), Failures()
+    rejoins: list[Rejoin] = []
+    for clusters in _find(endpoints, timeout_s, failures, as_json):
+        plans = failures.each(clusters, lambda cluster: Rejoin(cluster, name, path, report))
+        for plan in plans.values():
+            plan.announce()
+        if not yes and any(plan.diverged for plan in plans.values()):
+            _confirm(f"Delete the data of site {name}?", failures, as_json)
+        started = failures.each(plans, Rejoin.start)
+        failures.each(started, lambda plan: plan.wait(wait_s))
+        rejoins += started.values()
+    failures.finish({"site": name, "clusters": [plan.to_json() for plan in rejoins]}, as_json=as_json)

@@ -12,8 +12,9 @@ from fastkv.errors import FastKVError
 class Failures:
     """The first error of each cluster."""
 
-    def __init__(self, clusters: Mapping[str, Cluster]) -> None:
-        self._clusters = clusters
+    def __init__(self) -> None:
+        self.clusters: dict[str, Cluster] = {}
+        """The clusters that the command has found so far."""
         self._errors: dict[str, FastKVError] = {}
 
     def add(self, name: str, error: FastKVError) -> None:
@@ -32,7 +33,7 @@ class Failures:
 
     def describe(self) -> list[str]:
         """Return a line for each error."""
-        return [f"{self._clusters[name].label}{error}" for name, error in self._errors.items()]
+        return [f"{self.clusters[name].label}{error}" for name, error in self._errors.items()]
 
     def finish(self, result: dict[str, Any], *, as_json: bool) -> None:
         """Print the errors, with the result if `as_json`, and exit with a failure if there are any."""
@@ -47,6 +48,6 @@ class Failures:
         for each in failed[:1] if as_json else failed:
             print_error(each["error"], each["code"], as_json=as_json, failed=failed, **result)
         statuses = set(map(exit_status_for, self._errors.values()))
-        if len(failed) == len(self._clusters) and len(statuses) == 1:
+        if len(failed) == len(self.clusters) and len(statuses) == 1:
             sys.exit(*statuses)
         sys.exit(Exit.UNKNOWN if Exit.UNKNOWN in statuses else Exit.FAILED)

@@ -4,7 +4,7 @@ Any status may be outdated. Only what `Cluster.confirm` returns is known to be t
 """
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
@@ -176,6 +176,13 @@ def find_clusters(endpoints: str, timeout_s: float) -> dict[str, Cluster]:
             found |= {cluster.name: cluster for cluster, _ in surveys}
             left = {name: each for _, listed in surveys for name, each in listed.items() if name not in found}
     return found
+
+
+def lists_other_shards(cluster: Cluster, known: Collection[str]) -> bool:
+    """Return whether the members that answered at first now list a shard that is not among the known ones."""
+    answered = [Member(each.node_id, "", [each.address]) for each in cluster.answers if isinstance(each, Identity)]
+    nodes = cluster._replace(members=answered).ask()
+    return bool(nodes) and any(name not in known for name in _listed(newest(nodes)))
 
 
 def _listed(node: Identity) -> dict[str, list[tuple[str, str, str, str]]]:
