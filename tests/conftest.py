@@ -1,4 +1,4 @@
-"""Shared test setup: the Hypothesis profile, tier selection, PostgreSQL, the storage engines and a small disk."""
+"""Shared test setup: the Hypothesis profile, tiers, the launcher, PostgreSQL, the storage engines and a small disk."""
 
 import gc
 import os
@@ -14,10 +14,11 @@ from hypothesis import HealthCheck, settings
 
 from fastkv import compiled
 from fastkv.config import PostgresSettings
+from tests.framework.launcher import Launcher
 from tests.programs import SEARCH_PATH, describe_missing, find_missing
 from tests.storage.postgres.engines import LMDB, Engine
 from tests.storage.postgres.server import PASSWORD, Server
-from tests.tiers import TIERS, has_no_short_test, tier_of
+from tests.tiers import TIERS, has_no_short_test, needs_real_start, tier_of
 
 # Use the same examples in every run, and no limit that depends on the machine's speed.
 settings.register_profile(
@@ -25,17 +26,23 @@ settings.register_profile(
 )
 settings.load_profile("fastkv")
 
+LAUNCHER = pytest.StashKey[Launcher]()
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", action="append", choices=TIERS, help="run only this tier; may be repeated")
     parser.addoption("--no-skips", action="store_true", help="fail a test that would be skipped, as a release does")
+    parser.addoption("--real-starts", action="store_true", help="run the real command in all tests, instead of forks")
     parser.addoption(
         "--missing-programs", type=Path, help="if the tests lack programs, list those in this file and run nothing"
     )
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     os.environ["PATH"] = SEARCH_PATH
+    config.stash[LAUNCHER] = launcher = Launcher()
+    config.add_cleanup(launcher.close)
+    launcher.install()
 
 
 def refuse_skip(node, report):
@@ -96,12 +103,18 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
+    item.config.stash[LAUNCHER].is_enabled = not (item.config.getoption("real_starts") or needs_real_start(item))
     if compiled.IN_USE and item.get_closest_marker("interpreted"):
         pytest.skip("it replaces a part of what is compiled: FASTKV_INTERPRETED=1")
     if missing := find_missing(item):
         # A tier must not pass without its tests.
         report = pytest.fail if item.config.getoption("tier") else pytest.skip
         report(describe_missing(missing[0]))
+
+
+@pytest.fixture
+def launcher(request: pytest.FixtureRequest) -> Launcher:
+    return request.config.stash[LAUNCHER]
 
 
 @pytest.fixture(scope="session", autouse=True)

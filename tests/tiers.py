@@ -1,6 +1,7 @@
-"""Assigns each test to one tier of scripts/test.sh, by its markers (see pyproject.toml) and fixtures."""
+"""Derives each test's tier, and how its processes start, from its markers (see pyproject.toml) and fixtures."""
 
 import re
+import zlib
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,11 @@ from hypothesis import is_hypothesis_test
 TIERS = ("short", "integration", "long")
 INTEGRATION_FIXTURES = {"server", "small_disk"}
 """Fixtures of tests/conftest.py that need PostgreSQL or root."""
+REAL_START_MARKERS = {"real_start", "smoke", "alone"}
+REAL_START_DIRECTORIES = ("tests/bench/", "tests/testing/")
+"""The benchmarks measure memory and startup, and `fastkv.testing` starts its nodes for users."""
+REAL_START_SAMPLE = 20
+"""One in this many other tests also runs the real command."""
 
 
 def tier_of(item: pytest.Item) -> str:
@@ -30,6 +36,13 @@ def is_sample(item: pytest.Item) -> bool:
     if marker is None or case is None:
         return marker is not None
     return case.id in marker.args if marker.args else not any(case.indices.values())
+
+
+def needs_real_start(item: pytest.Item) -> bool:
+    """Return whether the test's processes must not be forked by the launcher. The sample is the same in every run."""
+    if any(marker.name in REAL_START_MARKERS for marker in item.iter_markers()):
+        return True
+    return item.nodeid.startswith(REAL_START_DIRECTORIES) or zlib.crc32(item.name.encode()) % REAL_START_SAMPLE == 0
 
 
 def has_no_short_test(path: Path) -> bool:

@@ -16,7 +16,7 @@ from tests.framework.clients import raw_client
 from tests.framework.cluster import running_cluster
 from tests.shards.deployment import LOW, Deployment
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600), pytest.mark.real_start]
 
 BUDGET_BYTES = 256 * MIB
 SETTINGS = {"limits": {"memory_bytes": BUDGET_BYTES, "request_timeout_ms": 60_000}}

@@ -13,7 +13,7 @@ from tests.framework.clients import cli_environment, tls_files
 from tests.framework.security import running_secure_cluster
 from tests.redis.queues.packages import provide
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.real_start]
 PROGRAMS = {
     "python": """
 import os

@@ -17,7 +17,7 @@ from tests.framework.apis import APIS, Binary, Etcd, Gateway, Http, Redis
 from tests.framework.cluster import paused, running_cluster
 from tests.framework.security import running_secure_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600), pytest.mark.real_start]
 
 BUDGET_BYTES = 256 * MIB
 SETTINGS = {"limits": {"memory_bytes": BUDGET_BYTES, "request_timeout_ms": 60_000, "leader_wait_ms": 30_000}}

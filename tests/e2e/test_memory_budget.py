@@ -20,7 +20,7 @@ from tests.framework.cgroups import memory_cgroup
 from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800), pytest.mark.real_start]
 
 
 @contextmanager

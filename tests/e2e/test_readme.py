@@ -12,7 +12,7 @@ from tests.e2e.readme import blocks, commands, elsewhere, walk_through
 from tests.e2e.shell import Shell
 from tests.framework.cluster import Cluster, running_cluster
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.real_start]
 
 
 @pytest.fixture(scope="module")

@@ -27,7 +27,7 @@ from tests.fixtures.raw_client import Answer, RawClient
 from tests.fixtures.release import FIRST, PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900), pytest.mark.real_start]
 
 COMMANDS = [shlex.split(line) for line in console_commands("upgrades.md")]
 

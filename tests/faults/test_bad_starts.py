@@ -9,7 +9,7 @@ from tests.e2e.capacity import mounted
 from tests.framework.clients import redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.real_start]
 
 SMALL = ["prlimit", f"--as={1 << 30}", "--nofile=400"]
 """A budget and a map of 256 MiB, and a few connections."""

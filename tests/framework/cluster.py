@@ -18,6 +18,7 @@ from fastkv.chaos.local.polling import PATIENCE_S
 from fastkv.chaos.local.polling import eventually as eventually
 from fastkv.chaos.local.ports import free_ports
 from fastkv.config.settings import RaftSettings
+from tests.framework.launcher import is_fork
 
 START_TIMEOUT_S = PATIENCE_S
 TOLERANT_ELECTION_MS = 2000
@@ -72,6 +73,7 @@ class Node(fastkv.chaos.local.node.Node):
 
     def memory_bytes(self, field: str) -> int:
         """Return a field of /proc/PID/status, such as VmHWM or RssAnon."""
+        assert not is_fork(self.process), "a test that measures memory needs the marker real_start"
         return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())[1]) << 10
 
 

@@ -281,6 +281,7 @@ ACCUMULATED: dict[str, tuple[int, Callable[[], list[tuple]]]] = {
 
 @pytest.mark.e2e
 @pytest.mark.long
+@pytest.mark.real_start
 @pytest.mark.parametrize("kind", ACCUMULATED)
 def test_the_state_of_connections_cannot_exceed_the_budget(tmp_path: Path, kind: str) -> None:
     nodes, commands = ACCUMULATED[kind]

@@ -21,7 +21,7 @@ from tests.api.etcd.raw import RawClient, framed
 from tests.framework.clients import binary_client
 from tests.framework.cluster import eventually, running_cluster
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.real_start]
 
 CHECK = "Health/Check"
 EMPTY = framed(b"")

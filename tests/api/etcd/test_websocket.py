@@ -1,13 +1,11 @@
 """The JSON gateway over WebSockets."""
 
 import json
-import re
 import socket
 import ssl
 from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -290,6 +288,7 @@ def test_a_slow_reader_costs_little_memory_and_misses_nothing(small):
     eventually(lambda: small.metric("watchers") == 0, within_s=TIMEOUT_S, what="the watch to end")
 
 
+@pytest.mark.real_start
 def test_large_messages_stay_within_the_memory_budget(small):
     with opened(small.etcd_url, "kv/put") as link:
         link.send(bytes(17 << 20))
@@ -310,4 +309,4 @@ def test_large_messages_stay_within_the_memory_budget(small):
             assert post(small.etcd_url, "kv/range", key=b64(b"0"), count_only=True)["count"] == "1"
     eventually(lambda: held_bytes(small) < 20_000, within_s=TIMEOUT_S, what="all sockets to close")
     assert "header" in put(0)
-    assert int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{small.process.pid}/status").read_text())[1]) >> 10 < 256
+    assert small.memory_bytes("VmHWM") < 256 << 20
