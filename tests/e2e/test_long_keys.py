@@ -6,17 +6,14 @@ from contextlib import closing
 import pytest
 import redis
 
-from fastkv.codec import MAX_KEY_BYTES, OLD_KEY_BYTES
-from fastkv.errors import FastKVError
+from fastkv.codec import MAX_KEY_BYTES
 from fastkv.offline.check import check
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import etcd_client
 from tests.cli.in_process import run
 from tests.e2e.backup_helpers import new_cluster, restore, save
 from tests.e2e.members import kill_and_outrun
 from tests.e2e.redis_collections import contents, raw_redis
-from tests.fixtures import checkouts, features
-from tests.framework.apis import Http, every_api
+from tests.framework.apis import Http
 from tests.framework.clients import binary_client, messages, redis_client, subscribed
 from tests.framework.cluster import Cluster, eventually, running_cluster
 from tests.shards.deployment import Deployment
@@ -164,44 +161,3 @@ def test_a_small_node_lists_expires_and_flushes_many_of_them(tmp_path):
                 client.keys()
             assert client.flushall()
             assert client.dbsize() == 0
-
-
-@pytest.mark.xdist_group("releases")
-def test_they_wait_for_an_upgrade_after_which_release_0_5_refuses_the_data(tmp_path):
-    previous, key = checkouts.build(checkouts.RELEASE_0_5_0), "k" * (OLD_KEY_BYTES + 1)
-    with Cluster(tmp_path, 3, etcd=True) as cluster:
-        leader, follower, old = cluster
-        for node in cluster:
-            checkouts.start(node, previous)
-        cluster.wait_until_ready()
-        for node in leader, follower:
-            assert node.stop() == 0
-            node.start()
-            cluster.wait_until_ready()
-        cluster.transfer_leadership(leader)
-        with every_api(follower) as clients:
-            for client in clients:
-                client.put(key[1:], b"v")
-                with pytest.raises(FastKVError, match=r"upgrade|not capable"):
-                    client.put(key, b"v")
-                with pytest.raises(FastKVError, match=r"upgrade|not capable"):
-                    client.transact({key: "v"})
-        refused = run("role", "set", "long", "--read", key, "--endpoints", leader.endpoint)
-        assert "upgrade" in refused.output
-        cluster.wait_until_equal()
-
-        assert old.stop() == 0
-        old.start()
-        features.wait_for_version(follower, PROTOCOL_VERSION)
-        expected = fill_databases(follower)
-        save(backup := tmp_path / "backup", cluster.endpoints)
-        cluster.wait_until_equal()
-        assert old.stop() == 0
-        serve = "serve", "--config", str(cluster.config), "--node-id", old.node_id
-        assert "NEWER_VERSION" in checkouts.run_python(previous, "-m", "fastkv", *serve, status=1)
-        with closing(new_cluster(tmp_path / "new", 1)) as new:
-            command = "snapshot", "restore", str(backup), "--config", str(new.config), "--node-id", "node-1"
-            assert "uses protocol version" in checkouts.run_python(previous, "-m", "fastkv", *command, status=1)
-        old.start()
-        cluster.wait_until_ready()
-        assert databases_of(old) == expected

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 import redis
 
-from tests.fixtures import checkouts
 from tests.framework.clients import TIMEOUT_S, messages, redis_client, subscribed, wait_for_port, wait_until_closed
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 from tests.framework.security import running_secure_cluster
@@ -215,26 +214,6 @@ def test_a_snapshot_disconnects_the_subscribers_that_miss_the_messages_of_script
             cluster.network.break_lossy()
         assert wait_until_closed(subscriber) == []
         assert "a snapshot has skipped" in away.log_text()
-
-
-def test_a_node_of_release_0_5_disconnects_its_subscribers_too(tmp_path: Path, stack: ExitStack) -> None:
-    with Cluster(tmp_path, settings=PATIENT) as cluster:
-        old, new, other = cluster
-        checkouts.start(old, checkouts.build(checkouts.RELEASE_0_5_0))
-        new.start()
-        other.start()
-        cluster.wait_until_ready()
-        if cluster.leader() is old:
-            cluster.transfer_leadership(other)
-        everything = listen(stack, old, "*", "psubscribe")
-        subscriber = listen(stack, old, "mixed")
-        ask(new, "PUBLISH", "mixed", "first")
-        assert messages(everything, 1) == [b"first"]
-        with old.paused():
-            eventually(lambda: ask(new, "PUBSUB", "NUMSUB", "mixed") == [b"mixed", 0], what="the node to be left out")
-        assert wait_until_closed(subscriber) in ([], [b"first"])
-        assert wait_until_closed(everything) == []
-        assert not [node.node_id for node in cluster if "closing the link" in node.log_text()]
 
 
 def test_subscriptions_beyond_the_counted_ones_make_pubsub_fail(tmp_path: Path, stack: ExitStack) -> None:

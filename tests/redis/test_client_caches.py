@@ -12,8 +12,7 @@ from redis.cache import CacheConfig
 
 import fastkv
 from tests.api.redis.client import Client
-from tests.fixtures import checkouts, features
-from tests.framework.cluster import Cluster, eventually, paused, running_cluster
+from tests.framework.cluster import eventually, paused, running_cluster
 from tests.redis.queues.cluster import queue_cluster
 
 pytestmark = pytest.mark.e2e
@@ -193,32 +192,6 @@ def test_a_snapshot_invalidates_each_key(tmp_path):
                 assert client.catch_up() == ["k"]
 
         scenario()
-
-
-@pytest.mark.long
-@pytest.mark.timeout(1800)
-@pytest.mark.xdist_group("releases")
-def test_a_cache_works_beside_a_release_without_footprints(tmp_path):
-    with Cluster(tmp_path, 2) as cluster:
-        old, new = cluster
-        checkouts.start(old, checkouts.build("b2c1df73"))
-        new.start()
-        features.wait_for_version(new, 9)
-
-        def scenario():
-            with connected(old, "CLIENT TRACKING ON") as writer, connected(new, "CLIENT TRACKING ON") as client:
-                load(client, "after a write", "k")
-                writer.replies("INCR k")
-                assert client.catch_up() == ["k"]
-                writer.catch_up()
-                load(writer, "lettuce", "k")
-                assert client.replies("FLUSHALL") == [b"OK"]
-                assert writer.catch_up() == ["k"]
-                assert writer.replies("DBSIZE") == [0]
-
-        for leader in (old, new):
-            cluster.transfer_leadership(leader)
-            scenario()
 
 
 @pytest.mark.long

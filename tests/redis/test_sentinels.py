@@ -264,8 +264,8 @@ def test_clients_leave_a_master_that_is_cut_off(tmp_path: Path, blocked: str) ->
 
 
 @pytest.mark.long
-def test_events_guide_a_client_through_an_upgrade_from_0_4(tmp_path: Path) -> None:
-    previous = checkouts.build("b2c1df73")
+def test_events_guide_a_client_through_an_upgrade(tmp_path: Path) -> None:
+    previous = checkouts.build(checkouts.PREVIOUS)
     with Cluster(tmp_path) as cluster:
         for node in cluster:
             checkouts.start(node, previous)

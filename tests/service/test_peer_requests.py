@@ -92,15 +92,15 @@ def test_only_version_11_sends_the_new_requests(tmp_path, version):
 @pytest.mark.long
 @pytest.mark.xdist_group("releases")
 @pytest.mark.timeout(1800)
-def test_scripts_and_pages_are_fetched_throughout_an_upgrade_from_0_5(tmp_path):
-    previous = checkouts.build(checkouts.RELEASE_0_5_0)
+def test_scripts_and_pages_are_fetched_throughout_an_upgrade(tmp_path):
+    previous = checkouts.build(checkouts.PREVIOUS)
     with Cluster(tmp_path, 3) as cluster:
         *old, new = cluster
         for node in old:
             checkouts.start(node, previous)
         new.start()
         for node in cluster:
-            features.wait_for_version(node, 10)
+            features.wait_for_version(node, checkouts.PREVIOUS_VERSION)
         check_all_pairs(cluster, "mixed")
         for node in old:
             assert node.stop() == 0

@@ -12,12 +12,10 @@ from urllib.parse import quote
 import pytest
 
 from fastkv.chaos.local.ports import HOST, free_ports
-from fastkv.version import PROTOCOL_VERSION
-from tests.fixtures import checkouts, features
-from tests.framework.clients import ADMIN, TIMEOUT_S, Login, cli_environment
+from tests.framework.clients import TIMEOUT_S, Login
 from tests.framework.cluster import eventually
-from tests.framework.security import add_user, authority, change
-from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, users
+from tests.framework.security import add_user, change
+from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment
 from tests.shards.http_clients import NDJSON, REDIRECT, fetch, response_of, sent, watchers, watching
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -180,34 +178,3 @@ def test_a_login_works_on_all_shards_until_it_is_revoked(tmp_path):
             change(a, set="user", name="app", roles=["admin"], password="another")
             fetch(owner, "PUT", f"/kv/{ON_B}", "hidden")
             assert [each.get("code") for each in changes] == ["UNAUTHENTICATED"]
-
-
-@pytest.mark.timeout(1800)
-@pytest.mark.xdist_group("releases")
-def test_a_shard_of_release_0_5_gets_redirects(tmp_path, monkeypatch):
-    previous = checkouts.build(checkouts.RELEASE_0_5_0)
-    with Deployment(tmp_path, secure=True) as deployment:
-        (entry,), (owner,) = a, b = deployment.add("a"), deployment.add("b")
-        for node in entry, owner:
-            checkouts.start(node, previous)
-        for cluster in a, b:
-            eventually(lambda cluster=cluster: users(cluster), ignoring=KeyError)
-        for name, value in cli_environment(entry).items():
-            monkeypatch.setenv(name, value)
-        checkouts.run_python(previous, "-m", "fastkv", "shard", "init", a.endpoints, b.endpoints, "--timeout", "30")
-        authority(entry).client(ADMIN.name, days=1)
-        logins = ADMIN, Login(certificate=ADMIN.name)
-
-        def upgrade(cluster):
-            assert cluster.leader().stop() == 0
-            features.wait_for_version(cluster.start(), PROTOCOL_VERSION)
-            deployment.wait_until_serving(a, b)
-
-        upgrade(a)
-        for login in logins:
-            for request in ("PUT", f"/kv/{ON_B}", "v"), ("GET", f"/kv/{ON_B}?after=0"), ("GET", f"/watch?key={ON_B}"):
-                moved = fetch(entry, *request, user=login)
-                assert (moved.status, moved.headers["Location"]) == (307, owner.http_url + request[1])
-        assert fetch(owner, "GET", f"/kv/{ON_B}").status == 404
-        upgrade(b)
-        assert [fetch(entry, "PUT", f"/kv/{ON_B}", "v", user=login).status for login in logins] == [201, 200]

@@ -11,7 +11,6 @@ import pytest
 import redis
 from redis.exceptions import MovedError
 
-from tests.fixtures import checkouts
 from tests.framework.clients import redis_client
 from tests.framework.cluster import eventually
 from tests.shards.deployment import HIGH, LOW, Deployment, cluster_port, states
@@ -236,18 +235,3 @@ def test_a_node_without_a_majority_names_the_same_primary_as_other_shards(deploy
     alone.start()
     with connect(cluster_port(alone)) as client:
         assert eventually(lambda: ask_slots(client), ignoring=redis.ConnectionError) == named
-
-
-@pytest.mark.timeout(1800)
-@pytest.mark.xdist_group("releases")
-def test_a_primary_waits_for_a_shard_of_release_0_5(tmp_path):
-    previous = checkouts.build(checkouts.RELEASE_0_5_0)
-    with Deployment(tmp_path, settings=SETTINGS) as deployment:
-        a = deployment.add("a", 3)
-        b = deployment.add("b")
-        a.start()
-        checkouts.start(*b, previous)
-        b.wait_until_ready()
-        checkouts.run_python(previous, "-m", "fastkv", "shard", "init", a.endpoints, b.endpoints, "--timeout", "30")
-        deployment.wait_until_serving(a, b)
-        assert restart_all([a, b]).detours == []

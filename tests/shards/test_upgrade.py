@@ -1,11 +1,10 @@
-"""Shards of earlier releases are upgraded and rolled back, and work with the commands of both releases."""
+"""Shards of the previous release are upgraded and rolled back, and work with the commands of both releases."""
 
 from itertools import chain
 
 import pytest
 
 from fastkv.version import PROTOCOL_VERSION
-from fastkv.wire.shards import RETRY
 from tests.e2e.load import Writers
 from tests.e2e.versions import cluster_versions
 from tests.fixtures import checkouts, features
@@ -16,18 +15,13 @@ from tests.shards.deployment import HIGH, LOW, Deployment, users
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 
 
-@pytest.fixture(params=[checkouts.PREVIOUS, checkouts.RELEASE_0_5_0], ids=["previous", "0.5.0"])
-def previous(request):
-    return checkouts.build(request.param)
+@pytest.fixture
+def previous():
+    return checkouts.build(checkouts.PREVIOUS)
 
 
 def run_previous(previous, *arguments):
-    """Repeat the command if it asks for that: release 0.5.0 does not retry when a shard updates its own record."""
-    for _ in range(10):
-        done = checkouts.try_python(previous, "-m", "fastkv", *arguments, "--timeout", "30")
-        if RETRY not in done.stderr:
-            break
-    assert done.returncode == 0, done.stderr
+    checkouts.run_python(previous, "-m", "fastkv", *arguments, "--timeout", "30")
 
 
 @pytest.mark.sample

@@ -59,7 +59,7 @@ def test_every_example_is_named_once_and_checked() -> None:
 
 @pytest.mark.parametrize("name", sorted(EXAMPLES.keys() - dict(WRITTEN).keys()))
 def test_a_frame_that_the_page_omits_is_encoded_as_recorded(name: str) -> None:
-    assert frames("0.4.0")[name].hex(" ") == EXAMPLES[name].hex(" ")
+    assert frames()[name].hex(" ") == EXAMPLES[name].hex(" ")
     assert len(FrameReader(4096).feed(EXAMPLES[name])) == 1
 
 

@@ -18,6 +18,8 @@ Row = dict[str, Any]
 BRIEF_S = 2
 """The time limit of a command that is likely to wait in vain. No check depends on whether it suffices."""
 PATIENT_S = 20
+WAITING_COMMANDS = {"init", "restore", "run", "finish", "cancel"}
+CONFIRMED_COMMANDS = {"begin", "run"}
 
 
 def texts_of(row: Row) -> list[str]:
@@ -33,11 +35,6 @@ class Operator:
         self.random = Random(plan.seed)
         self._numbers = count(1)
         self._last_status: list[str] = []
-        self._waiting_commands = {"restore", "run", "finish", "cancel"}
-        self._confirmed_commands: set[str] = set()
-        if "--wait" in machines.run(("shard", "init", "--help")).stdout:        # not in release 0.5
-            self._waiting_commands.add("init")
-            self._confirmed_commands |= {"begin", "run"}
 
     def errs(self, mistake: Mistake) -> bool:
         return mistake in self.plan.mistakes and self.random.random() < self.plan.rate
@@ -66,8 +63,8 @@ class Operator:
         """Run a command, and check the rules."""
         if words[0] == "shard":
             words += ("--timeout", str(limit_s))
-            words += ("--wait", str(limit_s)) if self._waiting_commands & set(words[1:3]) else ()
-            words += ("--yes",) if self._confirmed_commands & set(words[2:3]) else ()
+            words += ("--wait", str(limit_s)) if WAITING_COMMANDS & set(words[1:3]) else ()
+            words += ("--yes",) if CONFIRMED_COMMANDS & set(words[2:3]) else ()
         if words[:2] != ("snapshot", "save"):
             words += ("--json",)
         result = self.machines.run(words, kill_at=kill_at)

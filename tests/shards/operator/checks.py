@@ -1,7 +1,7 @@
 """The rules that hold after every command, whatever the operator did wrong. None predicts whether a command fails."""
 
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -19,8 +19,8 @@ SETTLED = ("serving", "sweeping")
 
 
 class Checks(Checker):
-    def __init__(self, machines: Machines, model: Model, tolerated: Collection[Fault], patience_s: float) -> None:
-        super().__init__(tolerated, patience_s)
+    def __init__(self, machines: Machines, model: Model, patience_s: float) -> None:
+        super().__init__(patience_s)
         self._machines = machines
         self._model = model
         self._numbers = count()

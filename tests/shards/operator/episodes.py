@@ -3,7 +3,6 @@
 The operator corrects a mistake only if a command fails. If the command accepts it, the checks meet its consequences.
 """
 
-from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -18,7 +17,6 @@ from tests.shards.http_clients import REDIRECT
 from tests.shards.operator.actions import BRIEF_S, Operator
 from tests.shards.operator.advice import follow_advice, initialize
 from tests.shards.operator.checks import Checks
-from tests.shards.operator.faults import Fault
 from tests.shards.operator.machines import SHARDS_USER, Machines, config_of
 from tests.shards.operator.model import SLOTS_PER_KEY, Backup, Model, slot_of
 from tests.shards.operator.plan import Mistake, Plan
@@ -28,14 +26,11 @@ MIN_KEYS_TO_SPLIT = 6
 """A shard without one of the model's keys would be invisible to the checks."""
 
 
-def run_plan(
-    plan: Plan, directory: Path, code: Path, *, postgres: str = "", tolerated: Collection[Fault] = (),
-    patience_s: float = PATIENCE_S,
-) -> None:  # fmt: skip
+def run_plan(plan: Plan, directory: Path, code: Path, *, postgres: str = "", patience_s: float = PATIENCE_S) -> None:
     """Run a plan with the product in the directory `code`. An exception gets a note with the commands so far."""
     with Machines(directory, code, plan.nodes, postgres) as machines, machines.explaining(plan):
         model = Model()
-        operator = Operator(plan, machines, model, Checks(machines, model, tolerated, patience_s))
+        operator = Operator(plan, machines, model, Checks(machines, model, patience_s))
         for number, name in enumerate(("create", *plan.episodes)):
             machines.note(f"## {name}")
             operator.random = Random(f"{plan.seed}/{number}")       # timing in one episode does not change the next
@@ -347,7 +342,7 @@ def restore_all(operator: Operator) -> None:
     elif operator.errs(Mistake.RUNNING_NODES):
         for name in new:
             machines.start(name)
-        for name in new:        # release 0.5 overlooks a node that takes half a second to check the first password
+        for name in new:
             _create_shards_user(operator, name)
     elif len(new) > 1 and operator.errs(Mistake.WRONG_ADDRESS):
         wrong = ("shard", "restore", directory, *configs[:-1], *configs[: operator.random.randint(0, 1)], *deploy)

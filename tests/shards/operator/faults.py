@@ -1,7 +1,7 @@
 """What can go wrong, and how a check reports it."""
 
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from enum import Enum
 
 
@@ -32,14 +32,13 @@ class ViolationError(AssertionError):
 
 
 class Checker:
-    """Raises ViolationError, except for the `tolerated` faults, which would hide others in an earlier release."""
+    """Raises ViolationError for a condition that does not hold."""
 
-    def __init__(self, tolerated: Collection[Fault], patience_s: float) -> None:
-        self._tolerated = tolerated
+    def __init__(self, patience_s: float) -> None:
         self.patience_s = patience_s
 
     def require(self, condition: object, fault: Fault, detail: str) -> None:
-        if not condition and fault not in self._tolerated:
+        if not condition:
             raise ViolationError(fault, detail)
 
     def require_eventually(self, find_problem: Callable[[], str], fault: Fault) -> None:

@@ -1,4 +1,4 @@
-"""The product with one fix reverted, and a plan that must notice. Release 0.5.0 had all these faults."""
+"""The product with one fix reverted, and a plan that must notice."""
 
 from tests.shards.operator.edits import Edit, Revert, never, skip
 from tests.shards.operator.faults import Fault

@@ -4,15 +4,13 @@ import os
 
 import pytest
 
-from tests.fixtures import checkouts
 from tests.shards.operator.edits import PACKAGE
 from tests.shards.operator.episodes import run_plan
-from tests.shards.operator.faults import Fault, ViolationError
+from tests.shards.operator.faults import ViolationError
 from tests.shards.operator.plan import Mistake, Plan, draw
 from tests.shards.operator.reverts import REVERTS
 
 SEEDS = [int(seed) for seed in os.environ.get("OPERATOR_SEEDS", "1,2,3,4,5,6,9,19").split(",")]
-FREQUENT_IN_0_5_0 = {Fault.PARTIAL_BACKUP, Fault.LATE_REVOCATION}
 EXPECTED_FAULT_PATIENCE_S = 20
 
 
@@ -57,16 +55,6 @@ def test_a_reverted_fix_is_found(run, tmp_path_factory, name):
     revert = REVERTS[name]
     with pytest.raises(ViolationError) as found:
         run(revert.plan, revert.apply(tmp_path_factory.mktemp("code")), patience_s=EXPECTED_FAULT_PATIENCE_S)
-    assert found.value.fault in revert.faults, found.value
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("name", REVERTS)
-def test_a_fault_of_release_0_5_0_is_found(run, name):
-    revert = REVERTS[name]
-    release, tolerated = checkouts.build(checkouts.RELEASE_0_5_0), FREQUENT_IN_0_5_0 - set(revert.faults)
-    with pytest.raises(ViolationError) as found:
-        run(revert.plan, release, tolerated=tolerated, patience_s=EXPECTED_FAULT_PATIENCE_S)
     assert found.value.fault in revert.faults, found.value
 
 

@@ -23,7 +23,7 @@ Served = dict[Lane, dict[Node, Write]]
 
 class Checks(Checker):
     def __init__(self, world: World, history: History, patience_s: float) -> None:
-        super().__init__((), patience_s)
+        super().__init__(patience_s)
         self._world = world
         self._history = history
         self.served: Served = {}
