@@ -135,6 +135,8 @@ class Rule:
     """Lowercase aliases for values."""
     secret: bool = False
     """Whether it names a file with a secret. Users paste the secret itself by mistake, so errors omit the value."""
+    remedy_if_low: str = ""
+    """What to do about an integer below the minimum, which an earlier release has accepted."""
 
     @property
     def allowed(self) -> str:
@@ -160,7 +162,8 @@ class Rule:
             and (not self.choices or value in self.choices)
         )
         if not good:
-            raise ValueError(self.allowed)
+            has_remedy = self.remedy_if_low and type(value) is int and value < self.minimum
+            raise ValueError(f"{self.allowed}; {self.remedy_if_low}" if has_remedy else self.allowed)
         return value
 
     def _fits(self, number: int) -> bool:

@@ -18,7 +18,7 @@ from fastkv.config.fields import OFF, integer, optional_path, setting
 from fastkv.config.parsers import Rule, clean_text, read_host, read_verbatim
 from fastkv.rdb.target import normalize_target
 from fastkv.support.lookalikes import find_lookalike
-from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, REDIS_VERSION
+from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, REDIS_VERSION
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -94,10 +94,13 @@ class ClusterSettings:
             "Whether an empty node waits to be [added](operations.md#add-a-node) instead of bootstrapping a cluster.",
         ),
     )
-    protocol_version: int = integer(
-        PROTOCOL_VERSION, "version", OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION,
-        "The newest protocol version that this node uses. Pin it to keep a [rollback](upgrades.md) possible.",
-    )
+    protocol_version: int = setting(
+        PROTOCOL_VERSION,
+        Rule(
+            int, "The newest protocol version that this node uses. Pin it to keep a [rollback](upgrades.md) possible.",
+            "version", OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, remedy_if_low=FINALIZE_FIRST,
+        ),
+    )  # fmt: skip
     data_dir: Path = Path("data")
     """The parent of the data directories: each node uses `data_dir`/`node_id`."""
     nodes: Mapping[str, NodeAddress] = field(

@@ -13,17 +13,11 @@ from typing import Any, cast
 import orjson
 
 from fastkv._core.codes import (
-    AUTH_MIN_VERSION,
-    DATABASE_MIN_VERSION,
-    LARGE_KEY_MIN_VERSION,
-    LOGINS_MIN_VERSION,
     MAX_KEY_BYTES,
-    OLD_KEY_BYTES,
     PRIVATE_DB,
 )
-from fastkv._core.key_set import EVERY_DB, KeySet
+from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
-from fastkv.model.capabilities import EXTENDED_USERS_MIN_VERSION, capabilities_of
 
 ADMIN = "admin"
 """The built-in role with every permission."""
@@ -31,8 +25,6 @@ RIGHTS = ("status", "log", "backup", "members", "users")
 """Permissions that are not about keys: view status and the console, read the log, take backups, change members and the
 leader, and manage users.
 """
-OLD_NAME_BYTES = 255
-"""The limit for the name of a user or a role without the capability `extended_users`."""
 TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 TOKEN_NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
@@ -121,34 +113,6 @@ class AuthDocument:
             tuple(each for role in roles for each in role.writes),
             frozenset().union(*(role.rights for role in roles)),
         )
-
-    @property
-    def min_version(self) -> int:
-        """The protocol version that all nodes need to load this document."""
-        if self._is_extended():
-            return EXTENDED_USERS_MIN_VERSION
-        granted = [each for role in self.roles.values() for each in (*role.reads, *role.writes)]
-        if any(len(each[0]) > OLD_KEY_BYTES or len(each[1]) > OLD_KEY_BYTES + 1 for each in granted):
-            return LARGE_KEY_MIN_VERSION
-        if self.is_required:
-            return LOGINS_MIN_VERSION
-        names_database = any(len(each) > 2 for each in granted)
-        return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
-
-    @property
-    def needs_extended_users(self) -> bool:
-        """Whether only a version with the capability `extended_users` can load this document."""
-        return capabilities_of(self.min_version).extended_users
-
-    def _is_extended(self) -> bool:
-        if any(len(name.encode()) > OLD_NAME_BYTES for name in (*self.users, *self.roles)):
-            return True
-        if any(len(user.passwords) > 1 for user in self.users.values()):
-            return True
-        if any(each[2:] == (EVERY_DB,) for role in self.roles.values() for each in (*role.reads, *role.writes)):
-            return True
-        roles = map(self.union_of, {user.roles for user in self.users.values()})
-        return not all(KeySet(role.reads).fits_inline and KeySet(role.writes).fits_inline for role in roles)
 
     def without_passwords(self) -> AuthDocument:
         """Return the document with only what decides the permissions of an authenticated client."""

@@ -401,10 +401,8 @@ def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
         revision_clock=previous.revision_clock,
         awaits_revision_clock=plan.bump is None and not plan.standby,
     )
-    # Older releases cannot read the records of these versions. Below them, all releases must restore alike.
-    if capabilities_of(previous.version).lease_owners:
-        version = max(members.version, previous.version)
-        members = replace(members, version=version, limits=previous.limits if plan.standby else ())
+    version = max(members.version, previous.version)
+    members = replace(members, version=version, limits=previous.limits if plan.standby else ())
     check_version_supported(members, cluster.protocol_version, str(plan.file))
     return members
 

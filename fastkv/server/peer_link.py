@@ -176,11 +176,6 @@ class PeerLink(asyncio.Protocol):
         assert self._transport is not None, "called only on a ready link"
         return LinkState(self._created_ms, self.pending_bytes + self._transport.get_write_buffer_size())
 
-    @property
-    def can_publish(self) -> bool:
-        """Whether it carries PUBLISH frames. A node that has just started may not know the cluster's version."""
-        return self.ready and capabilities_of(self.version).publishing
-
     def has_capacity(self, offered_bytes: int, limit_bytes: int) -> bool:
         """Return whether a best-effort frame fits, and count it if so. Raft traffic has priority.
 
@@ -278,8 +273,6 @@ class _Peer:
         """The address of the current link."""
         self.tried: tuple[str, ...] = ()
         """The candidate addresses at the time that the link was established."""
-        self.version = 0
-        """The version to dial with after the peer rejected the newest, otherwise 0."""
         self.tls_problem = ""
         """Why TLS prevented the latest attempt to connect; empty if it did not."""
         self.traffic = PeerTraffic()
@@ -293,7 +286,8 @@ class PeerLinks:
 
     `on_linked(peer, disk)` returns whether the responding node is the expected peer. `on_refused(peer, status, text)`
     reports why a peer rejected this node. `on_down(peer)` reports each attempt that was refused or closed without a
-    response, unlike those to a paused or cut-off peer. A peer that does not support `cluster_version()` gets no link.
+    response, unlike those to a paused or cut-off peer. A peer that supports neither `cluster_version()` nor a
+    later version, or only versions that this release lacks, gets no link; `on_outdated(peer, version)` reports it.
     With `busy_interval_ms`, the peers receive BUSY unless `reset_busy_timers` is called at that interval.
     """
 
@@ -312,6 +306,7 @@ class PeerLinks:
         on_lost: Callable[[str], None],
         on_refused: Callable[[str, int, str], None],
         on_down: Callable[[str], None] = lambda peer: None,
+        on_outdated: Callable[[str, int], None] = lambda peer, version: None,
         cluster_version: Callable[[], int] = lambda: OLDEST_PROTOCOL_VERSION,
         names: Resolver | None = None,
         encryption: NodeTls | None = None,
@@ -332,6 +327,7 @@ class PeerLinks:
         self._on_lost = on_lost
         self._on_refused = on_refused
         self._on_down = on_down
+        self._on_outdated = on_outdated
         self._cluster_version = cluster_version
         self._dialer = Dialer(names, encryption)
         self._encryption = encryption
@@ -401,12 +397,12 @@ class PeerLinks:
         return True
 
     def offer(self, frame: bytes) -> list[str]:
-        """Queue a PUBLISH frame for every peer. Return those that do not get it: the unlinked, old and congested."""
+        """Queue a PUBLISH frame for every peer. Return those that do not get it: the unlinked and the congested."""
         limit_bytes = self._output_limit_bytes // 2     # a larger frame could make `flush` or the peer drop the link
         skipped = []
         for name, peer in self._peers.items():
             link = peer.link
-            if link is None or not link.can_publish or not link.has_capacity(len(frame), limit_bytes):
+            if link is None or not link.ready or not link.has_capacity(len(frame), limit_bytes):
                 skipped.append(name)
             elif link.queue(frame):
                 self._dirty.append(link)
@@ -524,8 +520,6 @@ class PeerLinks:
                     await self._open_urgent_connection(name, link)
                 await link.closed
                 peer.link = None
-                if self._downgrade_version(peer, link):
-                    continue
                 if link.accepted:
                     backoff = MIN_BACKOFF_S
                     log.info("link to %s lost", name)
@@ -541,13 +535,6 @@ class PeerLinks:
             await self._pause(peer, backoff * (0.5 + self._jitter.random()))
             backoff = min(backoff * 2, MAX_BACKOFF_S)
 
-    def _downgrade_version(self, peer: _Peer, link: PeerLink) -> bool:
-        """Return whether to redial with the oldest protocol version, which may be all that the peer supports."""
-        refused = link.refusal is not None and link.refusal[0] == Status.UNSUPPORTED_VERSION
-        again = refused and not peer.version and self._newest > OLDEST_PROTOCOL_VERSION
-        peer.version = OLDEST_PROTOCOL_VERSION if again else 0
-        return again
-
     async def _dial(self, name: str, peer: _Peer) -> PeerLink | None:
         addresses = candidates = peer.addresses
         if peer.tried == candidates:
@@ -557,14 +544,14 @@ class PeerLinks:
 
         def answered(address: str, link: PeerLink, reply: HelloReply) -> bool:
             nonlocal problem
-            if reply.version < self._cluster_version():
-                log.warning("peer %s supports protocol version %d, older than the cluster's", name, reply.version)
-                return False
             if self._encryption is not None and not self._has_certificate(link, name):
                 if reply.node_id == name:
                     problem = f"{address}: {self._encryption.describe_rejection(link.secured, name)}"
                 else:
                     log.warning("node %s at %s is not the expected cluster member", reply.node_id, address)
+                return False
+            if reply.node_id == name and reply.version < max(self._cluster_version(), OLDEST_PROTOCOL_VERSION):
+                self._on_outdated(name, reply.version)
                 return False
             if reply.node_id != name or not self._on_linked(name, reply.disk):
                 log.warning("node %s at %s is not the expected cluster member", reply.node_id, address)
@@ -575,7 +562,7 @@ class PeerLinks:
             return True
 
         def create_link(address: str) -> PeerLink:
-            return PeerLink(self._hello(PEER_ROLE, peer.version or self._newest, name), partial(answered, address))
+            return PeerLink(self._hello(PEER_ROLE, self._newest, name), partial(answered, address))
 
         try:
             link = await self._dialer.connect(addresses, create_link)
@@ -632,7 +619,7 @@ class PeerLinks:
         link.closed.add_done_callback(lambda _: second.abort())
         if second.ready:
             link.join(second)
-            if self._busy_interval_ms and capabilities_of(link.version).busy_signal:
+            if self._busy_interval_ms:
                 self._start_busy_signal(name, link, hello)
         elif second.refusal is None:
             link.abort()

@@ -67,7 +67,7 @@ from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, R
 from fastkv.service.status_reports import ROLE_NAMES, StatusSources
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.file_permissions import owner_hint
-from fastkv.version import __version__
+from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION, __version__
 from fastkv.wire.introduction import SAME_NAME
 
 if TYPE_CHECKING:
@@ -217,6 +217,7 @@ class Runtime:
             on_lost=self._on_lost,
             on_refused=self._on_refused,
             on_down=lambda peer: self.node.peers.down(peer),
+            on_outdated=self._on_outdated,
             cluster_version=lambda: self.node.versions.in_log,
             encryption=encryption,
             busy_interval_ms=probe_interval_ms(config.raft),
@@ -485,7 +486,7 @@ class Runtime:
                 _restart()
         except OSError as failure:
             error = failure
-        refused = isinstance(error, DataElsewhere)      # a startup check that had to wait for PostgreSQL
+        refused = isinstance(error, DataElsewhere | ConfigError)    # a startup check that needed PostgreSQL or a peer
         log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
         flush_logs()
         # Not a clean shutdown: threads may hold the failed write, and nothing more may reach the disk or a client.
@@ -518,6 +519,13 @@ class Runtime:
             self.node.peers.refused_by(peer, status, text)
         except Exception as error:
             self._abort(error)
+
+    def _on_outdated(self, peer: str, version: int) -> None:
+        """Stop if the cluster still uses that peer's version. As its leader, this node would lock the peer out."""
+        problem = f"peer {peer} supports protocol versions only up to {version}"
+        if self.node.versions.in_log < OLDEST_PROTOCOL_VERSION:
+            self._abort(ConfigError(f"{problem}, but this release needs {OLDEST_PROTOCOL_VERSION}; {FINALIZE_FIRST}"))
+        log.warning("%s, which is older than the cluster's", problem)
 
     def _on_lost(self, peer: str) -> None:
         self.node.peers.lost(peer)

@@ -29,7 +29,6 @@ from fastkv.node import Node
 from fastkv.service.logins import LoginId, Logins, is_login, login_id, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
-from fastkv.service.upgrade import legacy_logins
 from fastkv.wire.credentials import SEPARATORS
 
 log = logging.getLogger(__name__)
@@ -307,33 +306,15 @@ class Authenticator:
 
     def issue_login_token(self, name: str, password: str, done: Callable[[str], object]) -> None:
         """Pass `done` a token for a user who has just authenticated with `password`."""
-        stored = self._verified[self._digest(name, password)]
-        if self.logins.are_supported:
-            self.logins.issue(name, stored, done)
-        else:
-            done(legacy_logins.issue(name, password, stored, self._node.time.now_ms))
+        self.logins.issue(name, self._verified[self._digest(name, password)], done)
 
     def _by_login_token(self, credential: str, on_result: AuthCallback) -> None:
         name = user_of(credential)
-        candidates = [_Login(name, stored, login_id(credential, stored)) for stored in self._passwords_of(name)]
-
-        def accept(login: _Login) -> None:
-            self.logins.use(login.id)
-            on_result(self._caller_for_token(login), "")
-
-        def on_verified(login: _Login, caller: Caller | None, reason: str) -> None:
-            if caller is not None and self._is_current_password(login):
-                accept(login)
-            else:
-                on_result(None, BUSY if reason == BUSY else BAD_TOKEN)
-
-        for login in candidates:
+        for stored in self._passwords_of(name):
+            login = _Login(name, stored, login_id(credential, stored))
             if self.logins.is_valid(login.id):
-                accept(login)
-                return
-        for login in candidates:
-            if (content := legacy_logins.decrypt(credential, login.stored)) and self._node.time.now_ms < content[1]:
-                self._check_password(name, content[0], partial(on_verified, login))
+                self.logins.use(login.id)
+                on_result(self._caller_for_token(login), "")
                 return
         on_result(None, BAD_TOKEN)
 

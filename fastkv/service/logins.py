@@ -96,11 +96,6 @@ class Logins:
         """The tokens that this node has yet to renew, by group, oldest group first."""
         self._timer: asyncio.TimerHandle | None = None
 
-    @property
-    def are_supported(self) -> bool:
-        """Whether every node can check these tokens."""
-        return self._node.capabilities.logins
-
     def _records_of(self, group: bytes) -> tuple[bytes, bytes]:
         """Return the applied records that may have a group's tokens. Those of earlier releases have no group."""
         records = self._node.ingress.table.logins
@@ -114,7 +109,7 @@ class Logins:
     def may_exist_for(self, stored: str) -> bool:
         """Return whether any node may accept a token that was issued for the password with this hash."""
         group, marker = _group_and_marker_of(stored)
-        if not self.are_supported or any(each.marker == marker for each in self._unrecorded.get(group, ())):
+        if any(each.marker == marker for each in self._unrecorded.get(group, ())):
             return True
         grouped, ungrouped = self._records_of(group)
         return max(_expiry_in(grouped, marker), last_expiry_ms([ungrouped])) > self._node.time.now_ms
@@ -156,7 +151,7 @@ class Logins:
 
     def _on_timer(self) -> None:
         self._timer = None
-        for group in list(islice(self._unrecorded, MAX_WRITES_PER_RETRY)) if self.are_supported else ():
+        for group in list(islice(self._unrecorded, MAX_WRITES_PER_RETRY)):
             self._write(group, lambda: None)
         self._schedule()
 
@@ -172,12 +167,8 @@ class Logins:
                 self._schedule()
             then()
 
-        words = [RENEW_LOGINS, b"%d" % now_ms]
-        if self._node.capabilities.login_groups:
-            markers = b"".join(LOGIN.pack(each.marker, self._seen[each]) for each in logins)
-            words += [renewed + markers, group]
-        else:
-            words.append(renewed)
+        markers = b"".join(LOGIN.pack(each.marker, self._seen[each]) for each in logins)
+        words = [RENEW_LOGINS, b"%d" % now_ms, renewed + markers, group]
         self._commands.write(UNRESTRICTED, CommandRequest([words]), lambda reply: done(reply.status))
 
     def close(self) -> None:

@@ -26,7 +26,6 @@ from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.results import Failure
 
 Deliver = Callable[[int, dict[str, Any]], None]
-QUOTAS_UNSUPPORTED = "some nodes do not support quotas yet: upgrade them first; nothing was done"
 SIZE = Rule(int, "A quota.", unit="bytes", maximum=MAX_QUOTA_BYTES)
 
 
@@ -125,15 +124,7 @@ class Maintenance:
             else:
                 deliver(reply.status, {"error": status_message(reply.status).decode()})
 
-        def submit(failure: Failure | None) -> None:
-            if failure is not None:
-                done(failure)
-            elif self._node.capabilities.quotas:
-                self._commands.write(UNRESTRICTED, command, done)
-            else:
-                deliver(Status.UNSUPPORTED, {"error": QUOTAS_UNSUPPORTED})
-
-        self._kv.confirm(submit)        # this node may not have applied the cluster's version yet
+        self._commands.write(UNRESTRICTED, command, done)
 
     def defragment(self, deliver: Deliver) -> None:
         """Defragment this node's store, with the deletions that have been acknowledged if there is a leader."""

@@ -12,11 +12,9 @@ from collections.abc import Callable, Iterable
 from fastkv._core.clock import boot_time_ns
 from fastkv.service.peer_requests import Links, PeerRequests
 from fastkv.wire.message_gaps import GapReport, decode_gap_report, encode_gap_report
-from fastkv.wire.peer_requests import ClientCommand
 
 REPORT_INTERVAL_S = 0.25
 """After a report, further gaps are collected for this long."""
-_KILL_SUBSCRIBERS = ClientCommand(b"", [b"kill", b"type", b"pubsub"])
 
 
 class MessageGaps:
@@ -42,8 +40,6 @@ class MessageGaps:
         self._dropped: Counter[str] = Counter()
         self._missed_ns: dict[str, int] = {}
         """The time of each peer's latest gap."""
-        self._told_ns: dict[str, int] = {}
-        """The same, as of the last CLIENT KILL for a peer of an older release."""
         self._unreported: set[str] = set()
         self._timer: asyncio.TimerHandle | None = None
         self.received: Counter[str] = Counter()
@@ -96,21 +92,12 @@ class MessageGaps:
     def report(self, peer: str) -> None:
         """Tell a peer what it should have received. Call this whenever its link has come up or gone down."""
         missed_ns = self._missed_ns.get(peer, 0)
-        receivers = self._receivers()
-        if peer not in receivers and peer in self._requests.linked:
-            if missed_ns > self._told_ns.get(peer, 0):
-                self._told_ns[peer] = missed_ns
-                self._requests.spawn(self._kill_subscribers(peer))
-            return
         sent = self._published - self._dropped[peer]
         frame = encode_gap_report(GapReport(boot_time_ns(), missed_ns, self._published_ns, sent, self._node_id, peer))
         needs_detour = missed_ns and not self._links.is_responsive(peer)
-        for receiver in receivers:
+        for receiver in self._requests.linked:
             if receiver == peer or needs_detour:
                 self._send(receiver, frame)
-
-    async def _kill_subscribers(self, peer: str) -> None:
-        await self._requests.ask(peer, _KILL_SUBSCRIBERS)
 
     def _send(self, peer: str, frame: bytes) -> None:
         self._links.send(peer, frame)
@@ -123,7 +110,7 @@ class MessageGaps:
         report = decode_gap_report(body)
         is_direct = report.origin == sender
         if report.target != self._node_id:
-            if is_direct and report.target in self._receivers():
+            if is_direct and self._requests.has_link(report.target):
                 self._send(report.target, encode_gap_report(report))
             return
         if report.missed_ns and report.missed_ns != self._handled_ns.get(report.origin):
@@ -134,7 +121,3 @@ class MessageGaps:
             self.received[sender] = report.sent
             if report.sent:     # otherwise the sender has restarted
                 self.on_gap(f"the link from {sender} has lost messages", report.now_ns - report.published_ns)
-
-    def _receivers(self) -> list[str]:
-        """Return the peers that have a link and understand a report."""
-        return [peer for peer, link in self._links.link_capabilities().items() if link.gap_reports]

@@ -44,11 +44,8 @@ from fastkv.service.shards.service import ShardService
 from fastkv.service.sites import LOCAL_ACTIONS, SiteService
 from fastkv.service.status_reports import StatusReports, StatusSources
 from fastkv.service.trial import Trial
-from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
-from fastkv.service.upgrade.page_connections import PageConnections
 from fastkv.service.work_queue import WorkQueue
 from fastkv.wire.peer import encode_publish
-from fastkv.wire.peer_requests import ReadPage
 from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
 
 ADMIN_PERMISSIONS = {
@@ -85,12 +82,10 @@ class NodeService:
         self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
         self.work = WorkQueue.of(config.limits)
         self.peers = PeerRequests(links, node.ingress.request_wake)
-        self.peers.substitutes[ReadPage] = PageConnections(node, config.cluster.name, encryption)
         self.scans = ScanService(config, node, encoded, self.peers, self.request_time, self.work)
         self.kv = KeyValueService(encoded, self.scans)
         self.catch_up = CatchUp(node, config.limits.leader_wait_ms / 1000)
         self.commands = RedisCommands(node, encoded.sink_of)
-        node.commands.on_old_cluster = OptimisticCommands(node, self.kv, config.limits.request_timeout_ms / 1000).submit
         self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
         self.watches, self.history = node.watches, self._node.machine.history
         """Unlike `kv.watch`, they check no permissions and wait for no read round."""
@@ -184,8 +179,7 @@ class NodeService:
     def publish(self, channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> None:
         """Send a pub/sub message to all other nodes. If a link is down or congested, `gaps` reports the loss.
 
-        A node delivers it once it has applied the entry at `after_index`. Without `shard_channels`, a node would treat
-        a `sharded` message as an ordinary one, so the caller must check that capability.
+        A node delivers it once it has applied the entry at `after_index`.
         """
         skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
         self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration

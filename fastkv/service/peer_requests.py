@@ -1,7 +1,7 @@
 """Requests about another node's Redis clients (docs/adr/0070), or for its history, its scripts or its scans' pages.
 
-They bypass the log and the leader. A request is sent once. A peer is skipped if it has no link, runs an older release,
-or has stopped answering pings.
+They bypass the log and the leader. A request is sent once. A peer is skipped if it has no link, or has stopped
+answering pings.
 """
 
 import asyncio
@@ -45,16 +45,6 @@ class Links(Protocol):
     def states(self) -> dict[str, LinkState]: ...
 
 
-class Substitute(Protocol):
-    """Sends one type of request in the form that older releases understand. See `service.upgrade`."""
-
-    def is_needed(self) -> bool:
-        """Return whether the cluster may still have such a release."""
-
-    async def ask(self, peer: str, request: Any, timeout_s: float) -> PeerReply | None:
-        """Do what `PeerRequests.ask` does."""
-
-
 class PeerRequests:
     """Sends this node's requests, and passes those of its peers to `handlers`. `wake` makes the links flush."""
 
@@ -63,8 +53,6 @@ class PeerRequests:
         self._wake = wake
         self.handlers: dict[type[PeerRequest], Callable[[str, Any], Awaitable[PeerReply]]] = {}
         """The handler of each type of request. It receives the sender's node ID and the request."""
-        self.substitutes: dict[type[PeerRequest], Substitute] = {}
-        """For the types of request that older releases do not know."""
         self.link_listeners: list[Callable[[str], None]] = []
         """Called after the link to a peer has come up or gone down."""
         self._last_id = secrets.randbits(62)       # a late reply to an earlier process must match nothing
@@ -73,18 +61,13 @@ class PeerRequests:
 
     @property
     def linked(self) -> list[str]:
-        """The peers that have a link and support these requests."""
-        return [peer for peer, link in self._links.link_capabilities().items() if link.peer_requests]
+        """The peers that have a link."""
+        return list(self._links.link_capabilities())
 
     @property
     def reachable(self) -> list[str]:
         """The linked peers that are responsive."""
         return [peer for peer in self.linked if self.is_responsive(peer)]
-
-    @property
-    def responsive(self) -> list[str]:
-        """The responsive peers of any release, for a request that has a substitute."""
-        return [peer for peer in self._links.link_capabilities() if self.is_responsive(peer)]
 
     def on_link_changed(self, peer: str) -> None:
         """Notify the `link_listeners`."""
@@ -111,9 +94,6 @@ class PeerRequests:
     async def ask(self, peer: str, request: PeerRequest, timeout_s: float | None = None) -> PeerReply | None:
         """Send a request to a linked peer. Return None if the link breaks, or after `timeout_s` (default: a second)."""
         timeout_s = timeout_s or WAIT_STEPS * WAIT_STEP_S
-        substitute = self.substitutes.get(type(request))
-        if substitute is not None and substitute.is_needed():
-            return await substitute.ask(peer, request, timeout_s)
         self._last_id += 1
         key = (peer, self._last_id)
         if not self._send(peer, encode_request(self._last_id, request)):

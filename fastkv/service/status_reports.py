@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from fastkv.config import NodeConfig
-from fastkv.model.capabilities import capabilities_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.clocks.correction import EARLIEST_PLAUSIBLE_MS, REPORTED_SKEW_MS
@@ -18,7 +17,7 @@ from fastkv.service.maintenance import describe_quotas, quota_problems
 from fastkv.service.remedies import Remedy
 from fastkv.service.shards.service import ShardService
 from fastkv.storage.archive import LogArchive
-from fastkv.version import __version__
+from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION, __version__
 from fastkv.wire.members import ClusterStatus, NodeInfo
 
 ROLE_NAMES = {
@@ -164,7 +163,7 @@ class StatusReports:
             Remedy.MEMBERSHIP: [node.refusal, *node.identity_warnings],
             Remedy.OTHER_CLUSTER: list(node.other_clusters),
             Remedy.TLS: [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())],
-            Remedy.PEER: [*self._unreachable_peers(node), *node.one_way_links.values()],
+            Remedy.PEER: [*self._unreachable_peers(node), *node.one_way_links.values(), _version_problem(node)],
             Remedy.READINESS: [node.readiness.problem],
             Remedy.SHARD: self._shards.problems(),
             Remedy.SITE: self._node.sites.problems(),
@@ -231,13 +230,19 @@ class StatusReports:
         }
 
 
+def _version_problem(node: NodeStatus) -> str:
+    """Describe the problem if the leader runs an older release, which does not raise a version that is too old."""
+    leader = node.peers.get(node.leader)
+    if leader is None or leader.release == __version__ or not 0 < node.cluster_version < OLDEST_PROTOCOL_VERSION:
+        return ""
+    return f"this node cannot write in the cluster's protocol version, {node.cluster_version}; {FINALIZE_FIRST}"
+
+
 def _clock_problem(node: NodeStatus) -> str:
     """Describe the problem if this node's clock and the cluster's time differ, or if no clock has been set."""
     if abs(node.clock_skew_ms) > REPORTED_SKEW_MS:
         direction = "ahead of" if node.clock_skew_ms > 0 else "behind"
         text = f"this node's clock is {abs(node.clock_skew_ms) / 1000:.0f} s {direction} the cluster's time"
-        if not capabilities_of(node.cluster_version).clock_correction:
-            return f"{text}, which cannot be corrected until all nodes are upgraded"
         return f"{text}, which follows the clocks of a majority"
     if node.time_known and node.unix_ms < EARLIEST_PLAUSIBLE_MS:
         return f"the cluster's time is in the year {time.gmtime(node.unix_ms // 1000).tm_year}: set the nodes' clocks"

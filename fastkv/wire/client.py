@@ -16,7 +16,6 @@ from fastkv.codec.record import RECORD_HEADER
 from fastkv.codec.record import Record as Record
 from fastkv.codec.record import decode_record as decode_record
 from fastkv.codec.record import encode_record as encode_record
-from fastkv.version import OLDEST_PROTOCOL_VERSION as OLDEST_PROTOCOL_VERSION
 from fastkv.version import PROTOCOL_VERSION as PROTOCOL_VERSION
 from fastkv.wire.introduction import INTRODUCTION_MIN_VERSION, Introduction
 
@@ -43,6 +42,8 @@ IS_IDEMPOTENCY_KEY = 1 << 63
 """Set in a command's client ID if the command carries an idempotency key instead of a session."""
 NODE_KEY_BITS = 0xFFFF_FFFF << 32
 """Set in a command's client ID if a node has made the idempotency key; see `_core/state/idempotency.pyx`."""
+FIRST_VERSION = 1
+"""Starts the range in every HELLO. Release 0.6 rejects a peer whose range lacks the version in its log, however old."""
 CLIENT_VERSION = 1
 """The version that a client announces: the lowest that it needs, so that servers of every release accept it."""
 
@@ -192,7 +193,7 @@ def encode_hello_body(
 
     Like the other encoders, this raises ValueError for a string of more than 65535 bytes.
     """
-    header = _HELLO.pack(MAGIC, version, role, version - min(OLDEST_PROTOCOL_VERSION, version))
+    header = _HELLO.pack(MAGIC, version, role, version - min(FIRST_VERSION, version))
     body = header + _string(own_id.encode()) + _string(cluster.encode()) + _string(credentials)
     if role in PEER_ROLES:
         body += _DISK.pack(disk) + _string(address.encode())

@@ -89,11 +89,18 @@ def test_flag_over_environment_over_file_over_default(write: Write) -> None:
     assert load_config(path, {"KV_LOG_LEVEL": ""}, {"log_level": None}).logging.level == "warning"
 
 
+def test_a_pin_below_the_oldest_version_says_to_finalize_first(tmp_path: Path) -> None:
+    (path := tmp_path / "pinned.yaml").write_text("cluster: {protocol_version: 10}")
+    for sources in (path, {}, {}), (None, {"KV_PROTOCOL_VERSION": "10"}, {}), (None, {}, {"protocol_version": "10"}):
+        with pytest.raises(ConfigError, match=r"(?i)protocol.version.*from 11 to 12; finalize first"):
+            load_config(*sources)
+
+
 def test_every_variable_has_its_effect() -> None:
     environ = {
         "RAFT_NODE_ID": "solo", "KV_DATA_DIR": "/tmp/x", "KV_HTTP_PORT": "8000", "KV_RAFT_PORT": "9000",
         "KV_HOST": "127.0.0.2", "KV_LOG_LEVEL": "debug", "KV_LOG_FORMAT": "json", "KV_JOIN": "true",
-        "KV_PROTOCOL_VERSION": "1", "KV_ETCD_PORT": "2379", "KV_REDIS_CLUSTER_PORT": "7000",
+        "KV_PROTOCOL_VERSION": "11", "KV_ETCD_PORT": "2379", "KV_REDIS_CLUSTER_PORT": "7000",
     }
     assert {*environ, "KV_CONFIG"} == set(ENVIRONMENT.values())
     config = load_config(None, environ, {})
@@ -103,7 +110,7 @@ def test_every_variable_has_its_effect() -> None:
     assert (config.logging.level, config.logging.format) == ("debug", "json")
     assert config.cluster.bootstrap_id == "solo"
     assert config.cluster.join
-    assert config.cluster.protocol_version == 1
+    assert config.cluster.protocol_version == 11
 
 
 def test_a_variable_overrides_pop_recovery(write: Write) -> None:

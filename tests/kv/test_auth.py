@@ -95,9 +95,9 @@ def test_invalid_changes_are_rejected(asked: dict[str, object], says: str) -> No
 
 
 @pytest.mark.parametrize("kind", ["user", "role"])
-def test_a_long_name_needs_protocol_version_11(kind: str) -> None:
-    changes = [{"set": kind, "name": name} for name in ("x" * 255, "é" * 128, "x" * 100_000)]
-    assert [apply_change(FOUNDED, change).min_version for change in changes] == [3, 11, 11]
+def test_a_name_may_be_long(kind: str) -> None:
+    for name in "é" * 128, "x" * 100_000:
+        assert name in apply_change(FOUNDED, {"set": kind, "name": name}).describe()[kind + "s"]
 
 
 def test_the_first_user_need_not_be_an_administrator_only_if_there_is_none() -> None:
@@ -113,21 +113,6 @@ def test_a_cursor_cannot_escape_the_requested_range(reverse: bool) -> None:
     assert whole.cursor
     page = machine.scan(start=b"m2", end=b"m3", cursor=whole.cursor, reverse=reverse)
     assert keys_of(page) == [b"m2"]
-
-
-def test_more_ranges_than_fit_inline_need_the_newest_protocol_version() -> None:
-    keys = [f"key-{number}" for number in range(65)]
-    access = apply_change(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
-    access = apply_change(access, {"set": "role", "name": "one", "read": keys[64:]})
-    access = apply_change(access, {"set": "user", "name": "bob", "roles": ["many"]})
-    assert access.min_version == 3
-    for asked in (
-        {"set": "role", "name": "many", "write": keys},
-        {"set": "user", "name": "bob", "roles": ["many", "one"]},
-        {"set": "role", "name": "one", "read": [{"keys": "a*", "db": "*"}]},
-        {"add": "password", "name": "root", "password": "another"},
-    ):
-        assert apply_change(access, asked).min_version == 11
 
 
 def test_passwords_are_added_and_removed_one_at_a_time() -> None:
@@ -168,14 +153,12 @@ def test_a_range_can_name_a_database() -> None:
     assert access.roles["r"].reads == ((b"a", b"a\0"), (b"b/", b"b0", 254), (b"", b"", 0), ALL_KEYS)
     assert AuthDocument.decode(access.encode()) == access
     assert access.describe()["roles"]["r"]["read"] == reads
-    assert access.min_version == role_with({"keys": "*", "db": 0}).min_version == 7
 
 
 def test_a_document_without_databases_keeps_its_encoding() -> None:
     access = role_with("*", {"keys": "b/*", "db": 0})
     roles = b'{"r":{"reads":[["",""],["b/","b0"]],"writes":[],"rights":[]}}'
     assert access.encode() == b'{"users":{},"roles":%b,"tokens":{}}' % roles
-    assert access.min_version == 3
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,6 @@ from fastkv.version import PROTOCOL_VERSION
 
 PACKAGE = Path(__file__).parents[2] / "fastkv"
 EXCEPTIONS = {
-    "api/binary/handshake.py": "negotiation",
-    "api/binary/server.py": "negotiation",
     "client/connection.py": "negotiation, without the compiled core",
     "storage/lmdb/format.py": "the formats of backups, without the compiled core",
     "wire/client.py": "the format of HELLO",

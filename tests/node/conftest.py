@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from fastkv._core.codes import LIMITS_MIN_VERSION, Kind, Opcode
+from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.limits import RequestLimits
@@ -23,7 +23,7 @@ from fastkv.node.dispatch import handle_frame
 from fastkv.node.interfaces import Addresses, MemoryLagRecord
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
-from fastkv.version import PROTOCOL_VERSION
+from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 from fastkv.wire.client import encode_get
 from fastkv.wire.peer import decode_append, decode_raft, encode_message
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
@@ -108,7 +108,7 @@ class Bench:
         version = protocol_version if cluster_version is None else cluster_version
         members = Membership.of(Member(voter, disk=disk if version else 0) for disk, voter in enumerate(voters, 1))
         if version:
-            limits = tuple(own_limits or RequestLimits()) if version >= LIMITS_MIN_VERSION else ()
+            limits = tuple(own_limits or RequestLimits()) if version >= OLDEST_PROTOCOL_VERSION else ()
             founding = Founding(1) if capabilities_of(version).foundings else None
             members = replace(members, version=version, limits=limits, founding=founding)
         self.store = MemoryStore(StoredState(meta=StoreMeta(membership=members.encode() if version else b"")))

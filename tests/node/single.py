@@ -2,7 +2,6 @@
 
 from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode
 from fastkv._core.log.command import encode_command
-from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Answer, Bench
 
@@ -15,9 +14,9 @@ def put(bench: Bench, ttl_ms: int) -> list[Answer]:
     return bench.ask(Opcode.PUT, ending(ttl_ms))
 
 
-def settled_alone(version=PROTOCOL_VERSION, **more):
-    """A single node that speaks this version, and knows the time."""
-    alone = Bench(("node-1",), protocol_version=version, **more)
+def settled_alone(**more):
+    """A single node that knows the time."""
+    alone = Bench(("node-1",), **more)
     alone.node.peers.campaign()
     for _ in range(15):
         alone.ticks(1)

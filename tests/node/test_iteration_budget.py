@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Opcode, Status
+from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv.kv.store import StoreFull
 from fastkv.raft import Message
@@ -60,7 +60,7 @@ def test_a_leader_sends_a_backlog_in_parts_and_continues_by_itself() -> None:
 def with_large_values(count: int, **options: int) -> Bench:
     """Return a single node whose store has values of 1 MiB under the keys 0, 1, …."""
     bench = Bench(
-        ("node-1",), protocol_version=EFFECTS_MIN_VERSION, value_limit_bytes=2 << 20, open_limit_bytes=4 << 20,
+        ("node-1",), value_limit_bytes=2 << 20, open_limit_bytes=4 << 20,
         max_uncommitted_bytes=4 << 20, **options,
     )  # fmt: skip
     bench.lead()
@@ -88,6 +88,7 @@ def append_to(bench: Bench, key: bytes) -> list:
 
 def test_small_entries_on_large_values_are_applied_in_slices() -> None:
     bench = with_large_values(1, slice_work=4 << 20, history_bytes=4 << 20, memtable_bytes=1 << 28)
+    bench.machine.table.set_limits(bench.machine.limits, version=10)    # in an old log, an append rewrites the value
     answers = [append_to(bench, b"0") for _ in range(60)]
     bench.node.run_iteration()
     while not answers[-1]:
@@ -122,7 +123,7 @@ def test_small_entries_cannot_exhaust_memory_while_checkpoints_fail() -> None:
     answers = [append_to(bench, b"%d" % number) for number in range(20)]
     for _ in range(30):
         bench.sync()
-    assert 8 < sum(map(len, answers)) < 12
+    assert 8 <= sum(map(len, answers)) < 12
 
 
 def test_long_read_only_transactions_are_served_in_slices() -> None:

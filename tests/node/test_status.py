@@ -46,11 +46,11 @@ def test_leadership_is_another_object_after_a_change_only(three: Bench) -> None:
 
 
 def test_status_shows_expiring_keys_watches_and_the_oldest_revision() -> None:
-    bench = Bench(("node-1",), protocol_version=3)
+    bench = Bench(("node-1",))
     assert not bench.node.status().time_known, "nobody leads yet"
     bench.lead()
     bench.ticks(1)
-    bench.sync()        # the cluster speaks version 3
+    bench.sync()
 
     def write(opcode: int, key: bytes, argument: bytes, lease: int | None = None) -> bytes:
         answers = bench.ask(opcode, write_step(opcode, key, argument, lease).body)
@@ -59,6 +59,13 @@ def test_status_shows_expiring_keys_watches_and_the_oldest_revision() -> None:
         ((status, _, _, answer),) = answers
         assert status == Status.OK
         return answer
+
+    def wait(duration_ms: int) -> None:
+        for _ in range(duration_ms // 50):      # a single step would be a stall, which postpones expiry
+            bench.clock_ns += 50_000_000
+            bench.wall_ms += 50
+            bench.ticks(10)
+            bench.sync()
 
     unread = 0
     bench.node.watches.open(WatchFilter(b"", b""), None, lambda *told: None, lambda: unread)
@@ -72,14 +79,10 @@ def test_status_shows_expiring_keys_watches_and_the_oldest_revision() -> None:
     assert status.history_bytes > 0
 
     unread = 1 << 30    # it reads nothing from here on
-    bench.clock_ns += 2_000_000_000
-    bench.ticks(2)
-    bench.sync()
+    wait(2000)
     status = bench.node.status()
     assert (status.keys, status.leases, status.keys_expiring, status.keys_expired) == (2, 1, 1, 1)
     assert (status.watchers, status.watchers_dropped) == (0, 1)
-    bench.clock_ns += 5_000_000_000
-    bench.ticks(2)
-    bench.sync()
+    wait(5000)
     status = bench.node.status()
     assert (status.keys, status.leases, status.keys_expiring, status.keys_expired) == (1, 0, 0, 2)

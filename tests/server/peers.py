@@ -10,17 +10,17 @@ from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.net.resolver import Resolver
 from fastkv.raft.messages import HEARTBEAT, Message
 from fastkv.server.peer_link import PeerLinks
+from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, Hello, HelloReply, decode_hello, encode_hello_reply
 from fastkv.wire.peer import encode_message
 
 DISK = 77
-REPLY = encode_hello_reply(HelloReply(1, 1 << 20, 1 << 20, "b", "test", "", "", DISK))
-REPLY_WITH_PUBLISH = encode_hello_reply(HelloReply(3, 1 << 20, 1 << 20, "b", "test", "", "", DISK))
+REPLY = encode_hello_reply(HelloReply(PROTOCOL_VERSION, 1 << 20, 1 << 20, "b", "test", "", "", DISK))
 HEARTBEAT_FRAME = encode_message(Message(HEARTBEAT, "a", "b", 1))
 
 
 class Peer:
-    """A node that accepts links; or refuses them, with `status`. It speaks the versions in `speaks`.
+    """A node that accepts links; or refuses them, with `status`.
 
     It knows second connections, unless `knows_second` is false.
     """
@@ -28,7 +28,6 @@ class Peer:
     def __init__(self, status: int = Status.OK, reply: bytes = REPLY) -> None:
         self.status = status
         self.reply = reply
-        self.speaks = {1, 2}
         self.dialled: list[int] = []
         """The versions of the HELLOs that came, but for those of second connections."""
         self.heard: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
@@ -68,7 +67,7 @@ class Peer:
         if hello.role == URGENT_PEER_ROLE:
             return Status.OK if self.knows_second else Status.INVALID_REQUEST
         self.dialled.append(hello.version)
-        return self.status if hello.version in self.speaks else Status.UNSUPPORTED_VERSION
+        return self.status
 
     def take(self, writer: asyncio.StreamWriter, opcode: int, body: bytes) -> None:
         self.heard.put_nowait((opcode, body))
@@ -93,7 +92,7 @@ class Events:
 
     def __init__(self) -> None:
         self.queue: asyncio.Queue[str] = asyncio.Queue()
-        self.cluster_version = 1
+        self.cluster_version = OLDEST_PROTOCOL_VERSION
         self.down: list[str] = []
 
     def links(self, port: int, *, host: str = "127.0.0.1", names: Resolver | None = None) -> PeerLinks:
@@ -102,12 +101,13 @@ class Events:
             "test",
             disk=5,
             address="127.0.0.1:1",
-            protocol_version=2,
+            protocol_version=PROTOCOL_VERSION,
             output_limit_bytes=1 << 20,
             on_linked=self.linked,
             on_lost=lambda peer: self.queue.put_nowait(f"{peer} lost"),
             on_refused=lambda peer, status, text: self.queue.put_nowait(f"{peer} refuses: {status} {text}"),
             on_down=self.down.append,
+            on_outdated=lambda peer, version: self.queue.put_nowait(f"{peer} has only {version}"),
             cluster_version=lambda: self.cluster_version,
             names=names,
         )

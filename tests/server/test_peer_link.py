@@ -17,7 +17,7 @@ from fastkv.server import dialer, peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink
 from fastkv.wire.client import HelloReply, encode_hello_reply
 from fastkv.wire.peer import decode_publish, encode_message, encode_publish
-from tests.server.peers import DISK, HEARTBEAT_FRAME, REPLY, REPLY_WITH_PUBLISH, Events, Peer, run
+from tests.server.peers import DISK, HEARTBEAT_FRAME, REPLY, Events, Peer, run
 
 
 def test_frames_arrive_in_order_and_a_lost_link_comes_back() -> None:
@@ -91,22 +91,9 @@ def test_a_heartbeat_is_not_blocked_by_unread_entries() -> None:
     run(scenario)
 
 
-def test_a_peer_that_does_not_know_publish_is_skipped() -> None:
-    async def scenario() -> None:
-        peer, events = Peer(), Events()
-        links = events.links(await peer.start())
-        links.start()
-        assert await events.next() == "b linked"
-        assert links.offer(encode_publish(b"news", b"text")) == ["b"]
-        await links.close()
-        peer.server.close()
-
-    run(scenario)
-
-
 def test_droppable_frames_do_not_pile_up_for_a_peer_that_does_not_read() -> None:
     async def scenario() -> None:
-        peer, events = Peer(reply=REPLY_WITH_PUBLISH), Events()
+        peer, events = Peer(), Events()
         links = events.links(await peer.start())
         links.offer(encode_publish(b"news", b"nobody is there"))
         links.start()
@@ -188,63 +175,23 @@ def test_a_refused_link_is_logged_once_and_retried(caplog: pytest.LogCaptureFixt
     assert caplog.text.count("go away") == 1
 
 
-def test_a_peer_that_knows_no_ranges_of_versions_is_dialled_again_in_version_1(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+@pytest.mark.parametrize(("cluster", "version"), [(12, 11), (10, 10), (0, 10)])
+def test_a_peer_below_the_cluster_s_or_the_oldest_version_is_not_linked(cluster: int, version: int) -> None:
     async def scenario() -> None:
-        peer, events = Peer(), Events()
-        peer.speaks = {1}
+        reply = encode_hello_reply(HelloReply(version, 1 << 20, 1 << 20, "b", "test", "", "", DISK))
+        peer, events = Peer(reply=reply), Events()
         links = events.links(await peer.start())
+        events.cluster_version = cluster
         links.start()
-        assert await events.next() == "b linked"
-        assert peer.dialled == [2, 1]
-        peer.speaks = {1, 2}                # it was upgraded meanwhile
-        peer.hang_up()
-        assert await events.next() == "b lost"
-        assert await events.next() == "b linked"
-        assert peer.dialled == [2, 1, 2]
-        await links.close()
-        peer.server.close()
-
-    run(scenario)
-    assert "go away" not in caplog.text
-
-
-def test_a_peer_without_the_cluster_s_version_is_not_linked() -> None:
-    async def scenario() -> None:
-        peer, events = Peer(), Events()
-        peer.speaks = {1}
-        links = events.links(await peer.start())
-        events.cluster_version = 2
-        links.start()
-        while peer.dialled.count(1) < 2:
-            assert not links.linked("b")
-            assert (await events.next()).endswith(("linked", "lost"))
-        peer.speaks = {1, 2}
-        peer.reply = encode_hello_reply(HelloReply(2, 1 << 20, 1 << 20, "b", "test", "", "", DISK, newest=2))
+        assert await events.next() == f"b has only {version}"
+        assert not links.linked("b")
+        peer.reply = REPLY
         while not links.linked("b"):
             await events.next()
         await links.close()
         peer.server.close()
 
     run(scenario)
-
-
-def test_a_peer_without_a_common_version_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        peer, events = Peer(), Events()
-        peer.speaks = set()
-        links = events.links(await peer.start())
-        links.start()
-        for _ in range(2):
-            assert await events.next() == f"b refuses: {int(Status.UNSUPPORTED_VERSION)} go away"
-            assert await events.next() == "b lost"
-        assert peer.dialled[:4] == [2, 1, 2, 1]
-        await links.close()
-        peer.server.close()
-
-    run(scenario)
-    assert caplog.text.count("go away") == 1
 
 
 def test_closing_never_waits_for_a_link_that_is_just_coming_up() -> None:
@@ -293,7 +240,7 @@ def test_links_follow_the_members() -> None:
 def test_a_peer_must_be_the_node_that_was_dialled() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
-        peer.reply = encode_hello_reply(HelloReply(1, 1 << 20, 1 << 20, "b", "test", "", "", DISK + 1))
+        peer.reply = encode_hello_reply(HelloReply(11, 1 << 20, 1 << 20, "b", "test", "", "", DISK + 1))
         links = events.links(await peer.start())
         links.start()
         assert await events.next() == "b is another"
@@ -398,7 +345,7 @@ def test_a_burst_that_cannot_wait_is_not_dropped_at_once(monkeypatch) -> None:
     monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 3600)
 
     async def scenario() -> None:
-        peer, events = Peer(reply=REPLY_WITH_PUBLISH), Events()
+        peer, events = Peer(), Events()
         links = events.links(await peer.start())
         links._output_limit_bytes = 64 * OFFERED_BYTES
         links.start()
@@ -413,7 +360,7 @@ def test_a_burst_that_cannot_wait_is_not_dropped_at_once(monkeypatch) -> None:
 
 def test_publishers_wait_for_a_backlog_but_not_for_a_stuck_peer(monkeypatch, caplog) -> None:
     async def scenario() -> None:
-        peer, events = Peer(reply=REPLY_WITH_PUBLISH), Events()
+        peer, events = Peer(), Events()
         links = events.links(await peer.start())
         assert links.is_draining(), "a node accepts clients before it dials"
         links.start()

@@ -9,7 +9,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Status
+from fastkv._core.codes import Kind, Status
 from fastkv._core.redis.connection.pop_tickets import TicketSets
 from fastkv.node.redis.pop_recovery import GROUP_SIZE
 from tests.reference.effects import DELETE, PRIVATE, decode_effects
@@ -51,7 +51,7 @@ class KeepingClient(RedisClient):
             return
         rng = self._rng
         machine, queue, what = rng.choice(self._world.endpoints), rng.choice(QUEUES), rng.random()
-        if machine.process is None or machine.version < EFFECTS_MIN_VERSION:
+        if machine.process is None or not machine.version:
             self._pause(self._world.plan.election_us // 4)
         elif what < 0.4:
             self.send(machine.process, [[b"RPUSH", queue, *(self._element() for _ in range(rng.randint(1, 3)))]])

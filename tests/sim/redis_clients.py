@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
 from fastkv.node.redis.pending_batch import BlockedCommand
 from tests.reference.effects import HEADER, decode_effects
@@ -148,7 +148,7 @@ class RedisClient:
             return
         rng = self._rng
         machine, what = rng.choice(self._world.endpoints), rng.random()
-        if machine.process is None or machine.version < EFFECTS_MIN_VERSION:
+        if machine.process is None or not machine.version:
             self._pause(self._world.plan.election_us // 4)
         elif rng.random() < self._world.plan.shared_share:
             self._use_shared_keys(machine.process)

@@ -19,8 +19,8 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from fastkv._core.codes import SITES_MIN_VERSION
 from fastkv.chaos.operations import Operation
-from fastkv.model.capabilities import SITES_MIN_VERSION
 from fastkv.raft import Member, Membership
 from tests.sim.applications import Application
 from tests.sim.clients import Client, Observations

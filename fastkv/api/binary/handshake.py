@@ -1,30 +1,28 @@
 """Protocol version negotiation: a connection uses the newest version that both sides support.
 
-A server limited to version 1 does not support version ranges. Like release 0.1, it accepts version 1 and rejects all
-others.
+A client announces the oldest version that has what it needs, so only peers must support OLDEST_PROTOCOL_VERSION.
 """
 
-from fastkv._core.codes import HELLO_RANGE_MIN_VERSION
-from fastkv.version import OLDEST_PROTOCOL_VERSION
-from fastkv.wire.client import PEER_ROLE, Hello
+from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION
+from fastkv.wire.client import FIRST_VERSION, PEER_ROLES, Hello
 
 
 def negotiate_version(hello: Hello, newest: int, cluster: int) -> tuple[int, str]:
     """Return (version, "") for a HELLO, or (0, reason) if there is no common version.
 
-    `newest` is the newest version that this node supports. `cluster` is the cluster's version, which a peer must
-    support, or 0 if this node has not joined the cluster yet.
+    `newest` is the newest version that this node supports. `cluster` is the version in its log, or 0 if it has not
+    joined yet. A peer must support that or a later one, because the cluster may have moved on.
     """
-    version = min(hello.version, newest)
-    supports_ranges = newest >= HELLO_RANGE_MIN_VERSION
-    if version < max(hello.oldest, OLDEST_PROTOCOL_VERSION) or (hello.version > newest and not supports_ranges):
-        ours = _versions(OLDEST_PROTOCOL_VERSION, newest)
-        return 0, f"this node supports protocol {ours}, not {_versions(hello.oldest, hello.version)}"
-    if hello.role == PEER_ROLE and cluster and not hello.oldest <= cluster <= hello.version:
+    version, is_peer = min(hello.version, newest), hello.role in PEER_ROLES
+    oldest, theirs = OLDEST_PROTOCOL_VERSION if is_peer else FIRST_VERSION, _versions(hello.oldest, hello.version)
+    if is_peer and cluster >= oldest and hello.version < cluster:
         return 0, (
-            f"this cluster uses protocol version {cluster}, but the connecting node supports "
-            f"{_versions(hello.oldest, hello.version)}: start it with a release that supports version {cluster}"
+            f"this cluster uses protocol version {cluster}, but the connecting node supports {theirs}: start it with "
+            f"a release that supports version {cluster}"
         )
+    if version < max(hello.oldest, oldest):
+        problem = f"this node supports protocol {_versions(oldest, newest)}, not {theirs}"
+        return 0, f"{problem}; {FINALIZE_FIRST}" if is_peer and version < oldest else problem
     return version, ""
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import orjson
 
-from fastkv._core.codes import HELLO_RANGE_MIN_VERSION, FrameFlag, Opcode, Status
+from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role, is_resp
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.frontend.frames import encode_frame
@@ -360,7 +360,7 @@ class BinaryServer:
             leader,
             address,
             self._directory.disk if is_peer else 0,
-            newest if newest >= HELLO_RANGE_MIN_VERSION else 0,
+            newest,
         )
         self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))
 

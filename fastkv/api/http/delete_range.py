@@ -1,8 +1,8 @@
 """`DELETE /kv?prefix=…`: deletes all keys with a prefix atomically, at one revision.
 
-If there are too many keys, or the cluster's protocol version has no range delete, the handler scans the keys that exist
-at the start and deletes them page by page. Each delete is then a separate write, so other clients may see a partial
-result. A shard deletes its own keys first, and then those of the other shards.
+If there are too many keys, the handler scans the keys that exist at the start and deletes them page by page. Each
+delete is then a separate write, so other clients may see a partial result. A shard deletes its own keys first, and then
+those of the other shards.
 """
 
 from functools import partial
@@ -41,7 +41,7 @@ def delete_prefix(context: Context, request: Request) -> None:
     keys = DeleteRange(prefix, prefix_end(prefix), db)
     require_slot(context, keys.start, keys.end)
     note_range(context, request, Finding.DELETION, keys.start, keys.end)
-    if not service.capabilities.range_deletions or len(prefix) > MAX_KEY_BYTES:
+    if len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")
         _delete_each_key(context, request, keys, Tally())

@@ -54,23 +54,20 @@ def write_rdb(
     write: Callable[[bytes], object],
     *,
     time_ms: int,
-    wall_ms: int,
     target: Target | None,
     is_unportable: bool,
     divergence: Divergence | None = None,
 ) -> None:
     """Write all keys, or those that have changed since a divergence.
 
-    `time_ms` is the cluster's Unix time, and `wall_ms` the same moment for the file's reader.
+    `time_ms` is the cluster's Unix time.
     """
     offset_ms = stored_offset_ms(checkpoint.system_record(TIME_KEY))
-    # Adding only whole seconds of the difference keeps deadlines exact while the two agree.
-    skew_ms = int((wall_ms - time_ms) / 1000) * 1000
-    writer = RdbWriter(write, _CheckpointPages(checkpoint), target=target, offset_ms=offset_ms + skew_ms)
+    writer = RdbWriter(write, _CheckpointPages(checkpoint), target=target, offset_ms=offset_ms)
     keys = leased = 0
     after_revision = divergence.shared_revision if divergence else 0
     writer.begin_file(has_field_ttls=has_field_ttls(checkpoint), is_unportable=is_unportable)
-    writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
+    writer.write_field(b"ctime", b"%d" % (time_ms // 1000))
     if divergence is not None:
         writer.write_field(DIVERGENCE_FIELD, divergence.encode())
     for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):

@@ -98,7 +98,7 @@ class RedisServer:
         self._service = service
         self._clients = ClientRegistry(service, backups, self._observe_all)
         self._clients.service.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
-        node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
+        node.commands.engine.cursors.on_issue = partial(service.publish, CURSOR_CHANNEL)
         service.commands.scripts.server_commands = ScriptCalls(self._clients).execute
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         service.shards.local.list_nodes = partial(list_endpoints, self._clients)

@@ -35,7 +35,6 @@ from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.api.redis.topology.master import MasterTracker
 from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.config.memory_budget import MemoryBudget
-from fastkv.model.capabilities import Capabilities
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_operator, network_of
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
@@ -102,11 +101,6 @@ class ClientRegistry:
     async def _on_deliver_messages(self, peer: str, request: DeliverMessages) -> PeerReply:
         await self.service.held_messages.wait_until_delivered()
         return PeerReply()
-
-    def share(self, channel: bytes, message: bytes) -> None:
-        """Send a message on an internal channel, if all nodes understand it. It may be lost."""
-        if self.service.capabilities.internal_channels:
-            self.service.publish(channel, message)
 
     def add_session(self, connection: RedisConnection) -> Session:
         """Create the session of a new connection."""
@@ -196,8 +190,7 @@ class Session:
         return self.id in self.clients.sessions
 
     def _labelled(self, request: CommandRequest) -> CommandRequest:
-        is_supported = self.service.capabilities.client_labels
-        return request._replace(label=self.state.label if is_supported else None, no_touch=self.state.no_touch)
+        return request._replace(label=self.state.label, no_touch=self.state.no_touch)
 
     @property
     def caller(self) -> Caller:
@@ -261,14 +254,6 @@ class Session:
         """Wait until this node has applied all acknowledged writes."""
         async with self.timeout(Status.TIMEOUT):
             await call_service(self.service.kv.confirm)
-
-    async def require_capability(self, is_supported: Callable[[Capabilities], bool], what: str) -> None:
-        """Raise CommandError if the cluster lacks the capability that the command `what` needs."""
-        if not is_supported(self.service.capabilities):
-            await self.confirm_state()      # this node may only be lagging
-        if not is_supported(self.service.capabilities):
-            problem = f"{what} is not supported until all nodes of the cluster are upgraded; nothing was done"
-            raise error_for_status(Status.UNSUPPORTED, problem.encode())
 
     async def confirm_permissions(self) -> None:
         """Wait until this node has the current permissions, for commands that bypass the log."""

@@ -276,7 +276,7 @@ class ClusterTime:
 
     @property
     def _has_pausable_leases(self) -> bool:
-        return self._machine.table.leases.pausable_count > 0 and self._machine.capabilities.pausable_leases
+        return self._machine.table.leases.pausable_count > 0
 
     def note_availability(self, age_ms: int) -> None:
         """Note that a leader had a majority `age_ms` ago. Call this on each tick while pausable leases exist."""
@@ -336,7 +336,7 @@ class ClusterTime:
         allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
         wall_ms = self._median_ms(now, wall_clocks=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
         lag_ms = 0 if wall_ms is None else wall_ms - self.unix_ms
-        if lag_ms > CATCH_UP_LIMIT_MS and self._machine.capabilities.clock_correction:
+        if lag_ms > CATCH_UP_LIMIT_MS:
             return      # unlike these steps, a correction can be undone
         if lag_ms > TOLERATED_LAG_MS and not self._deadlines.any_pending(self.now_ms):
             self._count_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
@@ -346,7 +346,7 @@ class ClusterTime:
     def _correct(self, now: int, *, is_urgent: bool = False) -> None:
         """Propose a new offset if the wall clocks of a majority are all ahead of Unix time, or all behind it."""
         machine = self._machine
-        if not machine.capabilities.clock_correction or machine.is_pinned or machine.checkpointer.over_limit:
+        if machine.is_pinned or machine.checkpointer.over_limit:
             return
         unix_ms = self.unix_ms
         error_ms = self._clock_error_ms(now, unix_ms)
@@ -431,7 +431,7 @@ class ClusterTime:
         if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
             mark("keep-alive overtook a long request")
             limit, grace_ms = 0, 1
-        elif grace_left_ms > 0 and self._machine.capabilities.expiry_grace:
+        elif grace_left_ms > 0:
             grace_ms = grace_left_ms
         else:
             self._grace_from_ms = 0
@@ -484,7 +484,7 @@ class ClusterTime:
         if not self.is_entry_due:
             return
         leases = self._machine.table.leases
-        left_over = (leases.earliest_ms or 0) <= leases.time_ms and self._machine.capabilities.expiry_limit
+        left_over = (leases.earliest_ms or 0) <= leases.time_ms
         try:
             self.propose_time(EXPIRY_BATCH_KEYS if left_over else 0)
         except (NotLeader, Overloaded, Transferring):

@@ -28,7 +28,6 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.marks import mark
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
-from fastkv.model.capabilities import capabilities_of
 from fastkv.node.cluster.auth_changes import AuthChanges
 from fastkv.node.cluster.eligibility import TransferReason
 from fastkv.node.cluster.members import describe_member
@@ -180,9 +179,7 @@ class Admin:
         if raft.membership.get(raft.node_id) is None:
             deliver(Status.NO_LEADER, {"error": "the leader is being removed; nothing was done"})
             return
-        planned = plan(raft.membership, change)       # reject an invalid change immediately
-        if planned.has_sites and not capabilities_of(planned.version).sites:
-            raise ChangeRefused(f"sites need release 0.6 on all nodes; the cluster uses protocol {planned.version}")
+        plan(raft.membership, change)       # reject an invalid change immediately
         others = any(voter != raft.node_id for voter in raft.membership.voters)
         delay = 2 * raft.parameters.heartbeat_ticks if others else 0
         self._scheduled.append(_ScheduledChange(change, raft.ticks, raft.ticks + delay, deliver))

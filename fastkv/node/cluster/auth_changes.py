@@ -4,13 +4,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from fastkv._core.codes import DATABASE_MIN_VERSION, Kind, Status
+from fastkv._core.codes import Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.shards.slots import Slots
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.auth_history import SITES, Stamp, deployment_of, has_history, record_change
 from fastkv.kv.state_machine import StateMachine
-from fastkv.model.capabilities import EXTENDED_USERS_MIN_VERSION, Capabilities, capabilities_of
+from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 from fastkv.wire.client import CONCURRENT_CHANGE
@@ -18,13 +18,6 @@ from fastkv.wire.client import CONCURRENT_CHANGE
 Deliver = Callable[[int, dict[str, Any]], None]
 MAX_TIME_MS = 1 << 53
 NOT_FIRST_SHARD = "this cluster cannot change the users and roles of all shards: use shard {!r}; nothing was done"
-AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
-DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
-EXTENDED_UNSUPPORTED = (
-    "several passwords, keys of every database, long keys or names, and more than 64 key ranges for a user need "
-    "protocol version 11 on all nodes of all shards: upgrade or start them first; nothing was done"
-)
-UNSUPPORTED = {DATABASE_MIN_VERSION: DATABASES_UNSUPPORTED, EXTENDED_USERS_MIN_VERSION: EXTENDED_UNSUPPORTED}
 DOCUMENT_SHARE = 32
 """The encoded users, roles and tokens may take this fraction of a request's memory. Decoded, they take far more."""
 
@@ -89,9 +82,6 @@ class AuthChanges:
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
-        if problem := self._find_unsupported(before, changed, request):
-            deliver(Status.UNSUPPORTED, {"error": problem})
-            return
         limit_bytes = self._machine.limits.memory_bytes // DOCUMENT_SHARE
         if len(document) > limit_bytes and len(document) > len(before.encode()):
             problem = (
@@ -127,15 +117,6 @@ class AuthChanges:
         is_secured = document.is_secured or bool(request.get("secured"))
         return replace(document.with_explicit_channels(), is_secured=is_secured)
 
-    def _find_unsupported(self, before: AuthDocument, after: AuthDocument, request: Mapping[str, Any]) -> str:
-        """Return why a node could not load a document, if so. The node that has received it knows the other shards."""
-        if request.get("has_older_shards") and after.needs_extended_users and not before.needs_extended_users:
-            return EXTENDED_UNSUPPORTED
-        if self._in_log.extended_users:
-            return ""
-        needed = after.min_version
-        return UNSUPPORTED.get(needed, AUTH_UNSUPPORTED) if needed > self._raft.membership.version else ""
-
     def _may_change(self, slots: Slots) -> bool:
         """Return whether the other shards would adopt a change. Without a history, they copy only the first shard."""
         record = slots.record
@@ -143,8 +124,7 @@ class AuthChanges:
             return True
         if slots.is_standby or not record.own.slots:
             return False
-        is_merged = self._in_log.user_history and self._has_history(slots)
-        return is_merged or record.first == record.own.name
+        return self._has_history(slots) or record.first == record.own.name
 
     def _has_history(self, slots: Slots) -> bool:
         return has_history(self._machine.table.auth.document, slots.record.deployment)
@@ -155,11 +135,10 @@ class AuthChanges:
             is_merged = self._raft.membership.has_sites and self._in_log.site_copies
             return (deployment_of(self._machine.table.auth.document) or SITES) if is_merged else ""
         # A restored shard begins no history, which would make old users newer.
-        may_begin = self._in_log.user_history and not slots.is_restored
-        return slots.record.deployment if may_begin or self._has_history(slots) else ""
+        return slots.record.deployment if not slots.is_restored or self._has_history(slots) else ""
 
     def _stamp(self, request: Mapping[str, Any]) -> Stamp:
-        """Return the stamp of a change. The node that has received it supplies `time_ms`, unless it is older."""
+        """Return the stamp of a change. The node that has received it supplies `time_ms`."""
         self._writer = self._writer or f"{self._raft.rng.getrandbits(48):012x}"
         time_ms = request.get("time_ms")
         return Stamp(time_ms if type(time_ms) is int and time_ms < MAX_TIME_MS else 0, self._writer)

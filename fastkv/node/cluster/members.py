@@ -3,9 +3,8 @@
 from collections.abc import Callable
 from dataclasses import replace
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import SITES_MIN_VERSION, Status
 from fastkv.config.settings import ClusterSettings
-from fastkv.model.capabilities import SITES_MIN_VERSION
 from fastkv.model.sites import DEFAULT_SITE
 from fastkv.node.cluster.foundings import Foundings
 from fastkv.node.cluster.gossip import Gossip

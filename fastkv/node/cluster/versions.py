@@ -9,6 +9,9 @@ An unreachable member may run any release, so the version is not raised while a 
 member that has never connected: like any node that joins later, it must support the cluster's version. The same
 holds for a learner in another site that has been silent for `REMOTE_PATIENCE_MS`.
 
+No node runs below OLDEST_PROTOCOL_VERSION, so a leader raises older data to it without waiting for any member. Until
+that entry is applied, the version counts as unknown (docs/adr/0180).
+
 A new cluster agrees in the same way before its first election, and its first entry has the result (docs/adr/0056)
 and the cluster's identity. An older cluster gets its identity once its version allows that.
 
@@ -29,7 +32,7 @@ from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits, quorum
 from fastkv.raft.membership import RecordFounding
-from fastkv.version import __version__
+from fastkv.version import OLDEST_PROTOCOL_VERSION, __version__
 
 REMOTE_PATIENCE_MS = 300_000
 
@@ -87,16 +90,20 @@ class VersionTracker:
     def cluster(self) -> int:
         """The cluster's committed version. Entries that need a later one must not be proposed or forwarded.
 
-        It is 0 until this node has applied a membership. Requests that depend on the version wait for that.
+        It is 0 until this node has applied a membership with a supported version. Writes wait for that.
         """
-        return self._members.applied.version if self._members.applied else 0
+        version = self._members.applied.version
+        return version if version >= OLDEST_PROTOCOL_VERSION else 0
 
     @property
     def reported(self) -> int:
         """The version that clients are shown: the cluster's, or the one that it is about to start with."""
         if self._raft.first_membership is not None:
             return self._raft.first_membership.version
-        return (self.in_log or self.newest) if self._members.applied.is_initial else self.cluster
+        applied = self._members.applied
+        if applied.is_initial:
+            return self.in_log or self.newest
+        return applied.version if applied else 0
 
     @property
     def in_log(self) -> int:
@@ -155,7 +162,7 @@ class VersionTracker:
         version, limits = self._agree(recent, missing)
         recorded = {member.node_id: member.limits for member in current.members if member.limits}
         higher = recorded
-        if capabilities_of(current.version).member_limits and not self._is_splitting():
+        if not self._is_splitting():
             known = self._limits_by_member(recent, missing)
             higher = {node_id: own for node_id, own in known.items() if own != limits and current.get(node_id)}
         try:
@@ -181,12 +188,13 @@ class VersionTracker:
     ) -> tuple[int, tuple[int, ...]]:
         """Return the version and the limits that suit all members. `missing` has the limits of those that are down."""
         current = self._raft.membership
-        if self._is_splitting():        # the source and the standby must apply entries alike
-            return current.version, current.limits
+        version = max(current.version, OLDEST_PROTOCOL_VERSION)
+        # The source and the standby must apply entries alike. In a shard, versions 10 and 11 give the same keys.
+        if self._is_splitting():
+            return version, current.limits
         supported = min([self.newest, *(status.protocol for status in statuses.values())])
-        version = current.version if missing else max(current.version, supported)
-        if not capabilities_of(version).agreed_limits:
-            return version, ()
+        if not missing:
+            version = max(version, supported)
         known = self._limits_by_member(statuses, missing).values()
         return version, tuple(map(min, zip(*known, strict=True)))
 

@@ -144,7 +144,7 @@ class CommandLeader:
         """Whether commands, evictions, expired fields or garbage wait to be processed."""
         if not self._term or (self._paused is None and self._is_executor_idle()):
             return False
-        return self._paused is not None or self._executor.has_jobs or self._has_garbage or self._has_deletions
+        return self._paused is not None or self._executor.has_jobs or self._table.has_garbage or self._has_deletions
 
     @property
     def _has_deletions(self) -> bool:
@@ -156,7 +156,7 @@ class CommandLeader:
     def ms_until_field_expiry(self) -> float:
         """Return the time until this node must delete expired fields of a hash, or infinity."""
         deadline_ms: int = self._executor.field_deadline_ms if self._term else 0
-        if not deadline_ms or not self._machine.capabilities.redis_effects:
+        if not deadline_ms:
             return math.inf
         return deadline_ms - self._time.now_ms
 
@@ -173,10 +173,6 @@ class CommandLeader:
     @property
     def _can_propose(self) -> bool:
         return not self._raft.transferee and self._ticket <= self._machine.disk_reader.done
-
-    @property
-    def _has_garbage(self) -> bool:
-        return self._table.has_garbage and self._machine.capabilities.redis_effects
 
     @property
     def is_draining(self) -> bool:
@@ -379,7 +375,7 @@ class CommandLeader:
             return False
         # Garbage waits for a pause in the other writes, but not for ever.
         is_patient = not self._sequencer.is_drained and now - self._ran_at <= self._parameters.status_ticks
-        return self._has_deletions or (self._has_garbage and not is_patient)
+        return self._has_deletions or (self._table.has_garbage and not is_patient)
 
     def _execute(self, now: int) -> None:
         if self._stamps or self._table.auth.version != self._auth_version:

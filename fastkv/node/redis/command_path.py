@@ -38,7 +38,6 @@ from fastkv.node.redis.pending_batch import (
 )
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.write_path import WritePath
-from fastkv.node.upgrade import EffectsWait
 from fastkv.raft import Raft
 from fastkv.support.invariants import require
 from fastkv.wire.commands import Execute, decode_refusal, encode_execute
@@ -95,8 +94,6 @@ class CommandPath:
         self._effects.collecting = True
         leader.on_local_refusal = self._refused
         leader.on_local_outcomes = self._deliver
-        self.on_old_cluster: Callable[[CommandBatch], None] = lambda batch: batch.waiters.fail(Status.UNSUPPORTED)
-        """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
         self._origin = 0
         """The random ID under which leaders know this process; 0 until it sends its first batch."""
         self._last_id = 0
@@ -105,7 +102,6 @@ class CommandPath:
         """The requests' tick, as of the latest call that has passed it."""
         self._nbytes = 0
         """The size of the unfinished batches, without the blocking commands."""
-        self._effects_wait = EffectsWait(parameters, raft)
         self._applied_term = machine.applied_term
         self.is_delaying = False
         """Whether the open batch waits for entries, so that further requests need not wake the node."""
@@ -292,24 +288,11 @@ class CommandPath:
                 self._fail(pending, Unexecuted.CANCELLED)
             elif not self._guard.is_current(pending.stamp):
                 self._fail(pending, Status.OVERLOADED)
-            elif self._is_old_cluster(pending):
-                self._pass_to_old_cluster(pending)
             elif now >= pending.deadline or not self._start_attempt(pending):
                 if now >= pending.deadline or (now >= pending.leader_deadline and not self._is_backing_off(pending)):
                     self._fail(pending, Status.NO_LEADER)
                 else:
                     self._unsent.append(pending)
-
-    def _is_old_cluster(self, pending: PendingBatch) -> bool:
-        cluster = self._machine.capabilities
-        return not cluster.redis_effects and self._effects_wait.is_over(cluster, pending, self._now)
-
-    def _pass_to_old_cluster(self, pending: PendingBatch) -> None:
-        if isinstance(pending, BlockedCommand):
-            self._fail(pending, Status.UNSUPPORTED)
-            return
-        self._finish(pending)
-        self.on_old_cluster(pending.batch)
 
     def _is_backing_off(self, pending: PendingBatch) -> bool:
         """Return whether the current leader has just refused a batch, as it does when this node has been silent."""
@@ -318,9 +301,7 @@ class CommandPath:
     def _start_attempt(self, pending: PendingBatch) -> bool:
         """Send a batch with a new ID. Return False if it has to wait for a leader."""
         raft = self._raft
-        if not raft.leader or self._is_backing_off(pending):
-            return False
-        if not self._machine.capabilities.redis_effects:
+        if not raft.leader or self._is_backing_off(pending) or not self._machine.capabilities.is_known:
             return False
         self._origin = self._leader.own_origin = self._origin or raft.rng.getrandbits(62) + 1
         self._last_id += 1

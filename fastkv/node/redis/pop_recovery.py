@@ -29,7 +29,6 @@ from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch, decode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
-from fastkv.node.upgrade import push_for_record
 from fastkv.raft import LEADER, Raft
 
 log = logging.getLogger(__name__)
@@ -121,7 +120,7 @@ class PopRecovery:
         self._unsent.extend(self._commands_for(CANCEL, tickets.cancelled))
         self._unsent.extend(self._commands_for(RETURN, tickets.returned))
         self._unsent.extend(reversed(undone))
-        if self._now < self._retry_at or not self._machine.capabilities.redis_effects:
+        if self._now < self._retry_at or not self._machine.capabilities.is_known:
             return
         while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
             self._send(batch, self._unsent.popleft())
@@ -145,18 +144,7 @@ class PopRecovery:
 
     def _send(self, batch: CommandBatch, command: Command) -> None:
         self._in_flight += 1
-        if _has_record(command) and not self._machine.capabilities.pop_records:
-            db, push = push_for_record(decode_list(command[3]))
-            batch.add(self._sink, self._sink.expect(partial(self._pushed, command)), [push], db=db)
-        else:
-            batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
-
-    def _pushed(self, command: Command, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == Status.OUTCOME_UNKNOWN:        # an ordinary push must not be repeated
-            self._in_flight -= 1
-            _log_loss(command, payload.decode())
-        else:
-            self._answered(command, status, flags, revision, b":0" if status == Status.OK else payload)
+        batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
 
     def _answered(self, command: Command, status: int, flags: int, revision: int, payload: bytes) -> None:
         self._in_flight -= 1

@@ -60,7 +60,7 @@ class Sequencer:
     def admits(self, batch: EntryBatch) -> bool:
         """Return whether a batch of other writes may be proposed. Keep-alives change no key of a pinned state."""
         if self._state is LogState.PINNED:
-            return self._machine.capabilities.expiry_grace and has_only_keep_alives(batch)
+            return has_only_keep_alives(batch)
         return self._state is LogState.SHARED
 
     @property
@@ -75,7 +75,7 @@ class Sequencer:
         overlay.applied(self._machine.applied_index)
         if self.is_drained:
             return True
-        if state is None or not self._machine.capabilities.pipelined_effects or self._is_stalled():
+        if state is None or self._is_stalled():
             return False
         if state.uncommitted.nbytes > self._limit_bytes or log.last_index - overlay.last_index > MAX_MARKED_ENTRIES:
             return False

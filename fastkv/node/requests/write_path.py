@@ -123,7 +123,8 @@ class WritePath:
         """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
         raft = self._raft
         is_leader = raft.role == LEADER and not raft.transferee
-        can_leave = waiting.version <= self._machine.capabilities.version and not self.is_behind
+        cluster = self._machine.capabilities
+        can_leave = cluster.is_known and waiting.version <= cluster.version and not self.is_behind
         held_bytes = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes
         if waiting.is_outdated:
             self._reject_once_applied(waiting)
@@ -132,7 +133,7 @@ class WritePath:
         elif is_leader and can_leave and self._can_propose(waiting):
             if self._guard.accepts(waiting.stamp):
                 self._propose(waiting.batch, waiting.waiters, waiting.deadline)
-            elif isinstance(waiting.waiters, RemoteReceiver) and self._machine.capabilities.outdated_stamp_reply:
+            elif isinstance(waiting.waiters, RemoteReceiver):
                 self._fail(waiting.batch, waiting.waiters, OUTDATED_STAMP)
             else:
                 self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
@@ -169,7 +170,7 @@ class WritePath:
 
     def _propose(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, deadline: int) -> None:
         try:
-            if (batch.needs_time and self._machine.capabilities.time_entries) or self._time.has_due_expiry:
+            if batch.needs_time or self._time.has_due_expiry:
                 self._time.propose_time()
             first, term = self._raft.propose(batch)
         except (NotLeader, Transferring):

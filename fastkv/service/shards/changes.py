@@ -136,8 +136,6 @@ class Changes:
 
     def _check_shardable(self, record: ShardRecord) -> None:
         table = self._local.table
-        if not self._local.node.capabilities.shards:
-            raise self._refusal("has nodes that do not support shards yet; upgrade them first")
         if table.leases.count:
             raise self._refusal("has leases, which a shard cannot have; see `fastkv lease list`")
         if record.own.slots != ALL_SLOTS and table.user_key_count and not record.sweeping:

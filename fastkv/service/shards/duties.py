@@ -88,8 +88,6 @@ class Duties:
 
     def _is_retired(self, own: Shard) -> bool:
         """Return whether another shard has recorded that an operator has replaced this one."""
-        if not self._local.node.capabilities.shard_retirement:
-            return False
         records = [each.record for each in self._topology.current.values() if each.record is not None]
         return any(entry.retires(own) for record in records for entry in record.retired)
 

@@ -233,12 +233,8 @@ class ShardService:
             else:
                 deliver(status, response)
 
-        others = self.users.common_capabilities
-        known = {
-            "time_ms": self._node.time.unix_ms,
-            "has_older_shards": not others.extended_users,
-            "are_shards_upgraded": others.explicit_access,
-        }
+        is_upgraded = self.users.common_capabilities.explicit_access
+        known = {"time_ms": self._node.time.unix_ms, "are_shards_upgraded": is_upgraded}
         submit({**request, **known}, changed)
 
     async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:

@@ -112,7 +112,7 @@ class SharedUsers:
     async def _begin_history(self, record: ShardRecord) -> None:
         """On the first shard, begin the history, from which the others learn that it merges their changes."""
         local, own = self._local, self._local.table.auth.document
-        if record.first != local.name or not local.node.capabilities.user_history:
+        if record.first != local.name:
             return
         if own and self._begun != (record.deployment, own):
             begun = begin_history(own, record.deployment, from_backup=bool(record.restored_from))
@@ -125,8 +125,6 @@ class SharedUsers:
         while (ours := local.table.auth.document) != theirs:
             if (merged := merge(ours, theirs, deployment, prefer_theirs=prefer_theirs)) == ours:
                 return
-            if not local.node.capabilities.extended_users and AuthDocument.decode(merged).needs_extended_users:
-                raise ChangeRefused(f"cluster {local.name!r} cannot load the users of the shards: upgrade its nodes")
             if not local.node.shard.leads or time.monotonic() > deadline:
                 raise Unavailable(f"cluster {local.name!r} cannot store the merged users and roles")
             local.node.shard.copy_users(local.table.auth.version, merged)

@@ -1,45 +1,41 @@
-"""Which version two releases speak with each other, and how a refusal reads."""
+"""The version of a connection. Only peers must support the oldest version in which a node runs."""
 
 import pytest
 
 from fastkv.api.binary.handshake import negotiate_version
-from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, Hello
+from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, URGENT_PEER_ROLE, Hello, decode_hello, encode_hello_body
 
 
-def hello(oldest: int, newest: int, role: int = PEER_ROLE) -> Hello:
-    return Hello(newest, role, "x", "demo", b"", oldest=oldest)
+def hello(role, version, oldest=1):
+    return Hello(version, role, "node-2", "demo", b"", oldest=oldest)
 
 
-@pytest.mark.parametrize(
-    ("who", "newest", "cluster", "version"),
-    [
-        (hello(1, 1), 1, 1, 1),                     # the former release, with itself
-        (hello(1, 1), 2, 1, 1),                     # it dials this one
-        (hello(1, 2), 2, 1, 2),
-        (hello(1, 2), 2, 2, 2),
-        (hello(1, 3), 2, 2, 2),                     # the next one dials this one
-        (hello(2, 3), 2, 2, 2),
-        (hello(2, 3), 2, 0, 2),                     # this node waits to join, and does not know
-        (hello(1, 1, CLIENT_ROLE), 2, 2, 1),        # clients of every release are served
-        (hello(1, 9, CLIENT_ROLE), 2, 2, 2),
-    ],
-)
-def test_the_newest_common_version_is_chosen(who: Hello, newest: int, cluster: int, version: int) -> None:
-    assert negotiate_version(who, newest, cluster) == (version, "")
+@pytest.mark.parametrize("version", [1, 7])
+def test_a_client_may_announce_any_version(version):
+    assert negotiate_version(hello(CLIENT_ROLE, version), 12, 12) == (version, "")
 
 
-@pytest.mark.parametrize(
-    ("who", "newest", "cluster", "says"),
-    [
-        (hello(1, 2), 1, 1, "this node supports protocol version 1, not versions 1 to 2"),
-        (hello(3, 4), 2, 1, "this node supports protocol versions 1 to 2, not versions 3 to 4"),
-        (hello(0, 0), 2, 1, "this node supports protocol versions 1 to 2, not version 0"),
-        (hello(7, 7, CLIENT_ROLE), 2, 1, "this node supports protocol versions 1 to 2, not version 7"),
-        (hello(1, 1), 2, 2, "this cluster uses protocol version 2, but the connecting node supports version 1: "),
-        (hello(2, 3), 2, 1, "this cluster uses protocol version 1, but the connecting node supports versions 2 to 3"),
-    ],
-)
-def test_no_common_version(who: Hello, newest: int, cluster: int, says: str) -> None:
-    version, text = negotiate_version(who, newest, cluster)
+@pytest.mark.parametrize("in_log", [0, 1, 10, 11])
+@pytest.mark.parametrize("oldest", [1, 11])
+def test_new_nodes_accept_each_other_on_old_data(oldest, in_log):
+    assert negotiate_version(hello(PEER_ROLE, 12, oldest), 12, in_log) == (12, "")
+
+
+@pytest.mark.parametrize("role", [PEER_ROLE, URGENT_PEER_ROLE])
+@pytest.mark.parametrize("in_log", [0, 10])
+def test_a_peer_that_is_pinned_to_10_is_told_to_finalize_first(role, in_log):
+    version, problem = negotiate_version(hello(role, 10), 12, in_log)
     assert version == 0
-    assert text.startswith(says)
+    assert problem.startswith("this node supports protocol versions 11 to 12, not versions 1 to 10; finalize first")
+
+
+@pytest.mark.parametrize("version", [10, 11])
+def test_a_peer_must_support_the_cluster_s_version(version):
+    agreed, problem = negotiate_version(hello(PEER_ROLE, version), 12, 12)
+    assert agreed == 0
+    assert problem.startswith("this cluster uses protocol version 12, ")
+
+
+def test_a_node_s_range_includes_the_version_in_any_log():
+    """A node of 0.6 that has not received its first entry has version 1 there, and rejects a range without it."""
+    assert decode_hello(encode_hello_body(PEER_ROLE, "node-2", "demo", version=12)).oldest == 1

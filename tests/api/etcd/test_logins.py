@@ -16,10 +16,8 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
-from fastkv.model.capabilities import capabilities_of
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins, login_id
-from fastkv.service.upgrade import legacy_logins
 from fastkv.wire.credentials import encode_plain
 from tests.api.etcd.client import TIMEOUT_S, error_of, etcd_client, log_in
 from tests.api.etcd.watch_stream import WatchStream
@@ -116,13 +114,12 @@ def test_one_token_and_old_watches_outlast_random_kills_and_compactions(tmp_path
 
 
 @pytest.mark.integration
-def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_until_it_expires():
+def test_a_token_is_extended_by_its_use_and_then_expires():
     stored = hash_password("secret\0")
-    node = Mock()
+    node = Mock(leader="")
     node.guard.document = AuthDocument({"a.b": User((stored,), (ADMIN,))}).encode()
     node.time.now_ms = 5
     node.ingress.table.logins = {}
-    node.capabilities = capabilities_of(8)
 
     async def scenario(authenticator):
         async def caller_of(token):
@@ -130,21 +127,17 @@ def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_unti
             authenticator.authenticate(f"Bearer {token}", "", lambda caller, _: result.set_result(caller))
             return await result
 
-        assert await caller_of(legacy_logins.issue("a.b", "only the hash is known", stored, 5)) is None
         logged_in = asyncio.Event()
         authenticator.log_in(encode_plain(b"a.b", b"secret\0").decode(), lambda *_: logged_in.set())
         await logged_in.wait()
         tokens = []
-        for _ in range(2):
-            authenticator.issue_login_token("a.b", "secret\0", tokens.append)
-        assert legacy_logins.decrypt(tokens[0], stored), "older nodes must accept it"
-        node.time.now_ms = 2 * legacy_logins.PERIOD_MS - 1
+        authenticator.issue_login_token("a.b", "secret\0", tokens.append)
+        node.time.now_ms += 1999
         caller = await caller_of(tokens[0])
         assert (caller.name, caller.revoked) == ("a.b", False)
         revoked = asyncio.Event()
         authenticator.on_revoked.append(lambda _: revoked.set())
         node.time.now_ms += 1
-        assert await caller_of(tokens[1]) is None
         assert await caller_of(tokens[0]) is caller, "its use has extended it"
         node.time.now_ms += 2000
         await asyncio.wait_for(revoked.wait(), 60)
@@ -166,7 +159,6 @@ def test_the_tokens_of_a_password_are_not_attributed_to_others_in_its_group(tmp_
     tokens = []
     with running_node(tmp_path) as node:
         logins = node.runtime.service.authenticator.logins
-        node.until(lambda: logins.are_supported)
         node.call(partial(logins.issue, "user", used, tokens.append))
         node.until(lambda: tokens)
     with running_node(tmp_path) as node:

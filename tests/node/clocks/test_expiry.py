@@ -126,20 +126,8 @@ def test_a_transferring_leader_writes_neither_the_time_nor_the_command(leader: B
     assert len(answers) == 0, "it went to the next leader"
 
 
-def test_a_cluster_of_the_previous_version_gets_no_unsupported_entry() -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=2)
-    bench.lead()
-    receive_status(bench, "node-2", protocol=2, time=[BEGIN_MS, 0])
-    bench.ticks(1)
-    answers = put(bench, 100)
-    bench.ticks(35)
-    assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
-    assert kinds(bench) == []
-
-
-@pytest.mark.parametrize(("version", "together"), [(3, MAX_EXPIRED_PER_ENTRY), (4, EXPIRY_BATCH_KEYS)])
-def test_remaining_keys_expire_in_portions_once_all_nodes_support_that(version, together):
-    alone = settled_alone(version, open_limit_bytes=1 << 20)
+def test_remaining_keys_expire_in_portions():
+    alone = settled_alone(open_limit_bytes=1 << 20)
     for number in range(3 * MAX_EXPIRED_PER_ENTRY):
         alone.ask(Opcode.PUT, ending(100, b"%d" % number))
     counts = set()
@@ -148,7 +136,7 @@ def test_remaining_keys_expire_in_portions_once_all_nodes_support_that(version, 
         alone.sync()
         counts.add(alone.machine.key_count)
         alone.clock_ns += 10_000_000
-    assert counts == {3 * MAX_EXPIRED_PER_ENTRY, *range(0, 2 * MAX_EXPIRED_PER_ENTRY + 1, together)}
+    assert counts == {3 * MAX_EXPIRED_PER_ENTRY, *range(0, 2 * MAX_EXPIRED_PER_ENTRY + 1, EXPIRY_BATCH_KEYS)}
 
 
 @pytest.mark.parametrize("ticks_before", range(5))

@@ -18,6 +18,7 @@ PAUSABLE, NATIVE = 101, 102
 def run(bench, duration_ms):
     for _ in range(duration_ms // TICK_MS):
         bench.clock_ns += TICK_MS * 1_000_000
+        bench.wall_ms += TICK_MS
         bench.ticks(1)
         bench.sync()
 
@@ -30,7 +31,7 @@ def left_ms(bench, lease_id):
 @pytest.fixture
 def bench():
     """A cluster of one with a lease of each kind, 5 s after their grants."""
-    made = Bench(("node-1",), protocol_version=9)
+    made = Bench(("node-1",))
     made.wall_ms = 1_000_000_000
     run(made, 500)
     for lease_id in (PAUSABLE, NATIVE):
@@ -48,6 +49,7 @@ def lose_leadership(bench, duration_ms):
     bench.node.run_iteration()
     assert raft.role != LEADER
     bench.clock_ns += duration_ms * 1_000_000
+    bench.wall_ms += duration_ms
     while not bench.node.time.can_propose:
         run(bench, TICK_MS)
     return bench.node.time.now_ms - began_ms

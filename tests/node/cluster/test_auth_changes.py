@@ -1,19 +1,11 @@
-"""The leader proposes a change of users or roles only once it can, and only if every member can apply it."""
+"""The leader proposes a change of users or roles only once it can."""
 
-import pytest
 
-from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from tests.node.conftest import Bench
 from tests.node.peers import acknowledge, change_rules
 
 ON_A_DATABASE = {"set": "role", "name": "cache", "write": [{"keys": "*", "db": 1}]}
-
-
-@pytest.mark.parametrize(("version", "change"), [(AUTH_MIN_VERSION, {}), (DATABASE_MIN_VERSION, ON_A_DATABASE)])
-def test_an_older_cluster_refuses_the_change(version: int, change: dict[str, object]) -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=version - 1)
-    bench.lead()
-    assert (change_rules(bench, **change), bench.node.raft.log.last_index) == ([Status.UNSUPPORTED], 1)
 
 
 def test_a_change_waits_for_the_first_entry(three: Bench) -> None:

@@ -5,64 +5,65 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import LIMITS_MIN_VERSION, OPEN_SESSION, CompareTarget, Kind, Opcode, Relation, Status
+from fastkv._core.codes import OPEN_SESSION, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.raft import Member, Membership, Message, RaiseVersion
 from fastkv.raft.messages import APPEND_REPLY
 from fastkv.version import PROTOCOL_VERSION
-from fastkv.wire.counter import decode_number, encode_number
-from fastkv.wire.transactions import Compare, encode_transaction, get_step
+from fastkv.wire.counter import encode_number
 from tests.node.conftest import Bench
 from tests.node.peers import acknowledge, receive_status, set_membership
 
 
 @pytest.fixture
 def leader() -> Bench:
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=2, cluster_version=1)
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=11)
     bench.lead()
     return bench
 
 
 def test_raised_once_all_members_support_it(leader: Bench) -> None:
-    receive_status(leader, "node-2", protocol=2, release="0.2.0")
+    receive_status(leader, "node-2", protocol=12)
     leader.ticks(1)
-    assert leader.node.versions.in_log == 1, "node-3 was not heard from"
-    receive_status(leader, "node-3", protocol=2, release="0.2.0")
+    assert leader.node.versions.in_log == 11, "node-3 was not heard from"
+    receive_status(leader, "node-3", protocol=12)
     leader.ticks(1)
-    assert (leader.node.versions.in_log, leader.node.versions.cluster) == (2, 1), "not committed yet"
+    assert (leader.node.versions.in_log, leader.node.versions.cluster) == (12, 11), "not committed yet"
     acknowledge(leader)
-    assert leader.node.versions.cluster == 2
-    assert Membership.decode(leader.machine.membership).version == 2, "it goes with the state, into store and snapshots"
+    assert leader.node.versions.cluster == 12
+    assert Membership.decode(leader.machine.membership).version == 12, "it goes into the store and snapshots"
+    leader.ticks(1)     # version 12 also records the cluster's identity
+    acknowledge(leader)
     index = leader.node.raft.log.last_index
     leader.ticks(5)
     assert leader.node.raft.log.last_index == index, "once"
 
 
-@pytest.mark.parametrize(("own", "third", "agreed"), [(2, {}, 1), (1, {"protocol": 3}, 1), (2, {"protocol": 3}, 2)])
-def test_not_raised_beyond_what_any_member_supports(own: int, third: dict[str, int], agreed: int) -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=own, cluster_version=1)
+@pytest.mark.parametrize(("own", "third", "agreed"), [(12, 11, 11), (11, 13, 11), (12, 13, 12)])
+def test_not_raised_beyond_what_any_member_supports(own: int, third: int, agreed: int) -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=own, cluster_version=11)
     bench.lead()
-    receive_status(bench, "node-2", protocol=3)
-    receive_status(bench, "node-3", **third)        # release 0.1 reports no version
+    receive_status(bench, "node-2", protocol=13)
+    receive_status(bench, "node-3", protocol=third)
     bench.ticks(3)
     assert bench.node.versions.in_log == agreed
 
 
 def test_not_raised_on_an_outdated_status(leader: Bench) -> None:
-    receive_status(leader, "node-2", protocol=2)
+    receive_status(leader, "node-2", protocol=12)
     leader.ticks(31)        # status_expiry_ticks is 30
-    receive_status(leader, "node-3", protocol=2)
+    receive_status(leader, "node-3", protocol=12)
     leader.ticks(1)
-    assert leader.node.versions.in_log == 1
+    assert leader.node.versions.in_log == 11
 
 
-@pytest.mark.parametrize(("disk", "version"), [(0, 2), (3, 1)], ids=["never connected", "down"])
+@pytest.mark.parametrize(("disk", "version"), [(0, 12), (3, 11)], ids=["never connected", "down"])
 def test_only_a_member_that_has_connected_holds_the_version_back(leader: Bench, disk: int, version: int) -> None:
     raft = leader.node.raft
     set_membership(raft, raft.membership.with_member(Member("node-3", disk=disk)))
-    receive_status(leader, "node-2", protocol=2)
+    receive_status(leader, "node-2", protocol=12)
     leader.ticks(1)
     assert leader.node.versions.in_log == version
 
@@ -71,9 +72,9 @@ def test_a_learner_counts_too(leader: Bench) -> None:
     raft = leader.node.raft
     set_membership(raft, raft.membership.with_member(Member("node-4", "x:1", disk=9)))
     for other in ("node-2", "node-3"):
-        receive_status(leader, other, protocol=2)
+        receive_status(leader, other, protocol=12)
     leader.ticks(1)
-    assert leader.node.versions.in_log == 1
+    assert leader.node.versions.in_log == 11
 
 
 def test_not_raised_while_a_membership_change_is_requested(leader: Bench) -> None:
@@ -81,9 +82,9 @@ def test_not_raised_while_a_membership_change_is_requested(leader: Bench) -> Non
     addition = {"do": "add", "id": "node-4", "raft": "h:1", "vote": False}
     leader.node.admin(addition, lambda status, answer: answers.append(status))
     for other in ("node-2", "node-3"):
-        receive_status(leader, other, protocol=2)
+        receive_status(leader, other, protocol=12)
     leader.ticks(1)
-    assert leader.node.versions.in_log == 1
+    assert leader.node.versions.in_log == 11
     for other in ("node-2", "node-3"):
         leader.receive(Message(APPEND_REPLY, other, "node-1", 1, index=1))
     while leader.node.raft.membership.get("node-4") is None:
@@ -91,32 +92,32 @@ def test_not_raised_while_a_membership_change_is_requested(leader: Bench) -> Non
     acknowledge(leader)
     assert answers == [Status.OK]
     for other in ("node-2", "node-3", "node-4"):
-        receive_status(leader, other, protocol=2)
+        receive_status(leader, other, protocol=12)
     leader.ticks(1)
-    assert leader.node.versions.in_log == 2
+    assert leader.node.versions.in_log == 12
 
 
 def test_a_single_node_upgrades_by_itself() -> None:
-    bench = Bench(("node-1",), protocol_version=2, cluster_version=1)
+    bench = Bench(("node-1",), cluster_version=11)
     bench.lead()
     bench.ticks(1)
     bench.sync()
-    assert bench.node.versions.cluster == 2
+    assert bench.node.versions.cluster == 12
 
 
 def test_a_node_reports_the_version_that_it_supports(leader: Bench) -> None:
     leader.ticks(11)
     said = [orjson.loads(body) for _, (_, _, _, body) in leader.wire.take(Opcode.PEER_STATUS)]
     assert said
-    assert all(status["protocol"] == 2 and status["release"] for status in said)
+    assert all(status["protocol"] == 12 and status["release"] for status in said)
 
 
 def test_a_node_stops_if_the_cluster_version_exceeds_its_own(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
-        receive_status(leader, other, protocol=3)
-    leader.node.raft.change(RaiseVersion(3))        # as by a leader of a later release
+        receive_status(leader, other, protocol=13)
+    leader.node.raft.change(RaiseVersion(13))        # as by a leader of a later release
     leader.node.run_iteration()
-    with pytest.raises(NewerVersion, match="a cluster that uses protocol version 3, but this node"):
+    with pytest.raises(NewerVersion, match="a cluster that uses protocol version 13, but this node"):
         acknowledge(leader)
 
 
@@ -135,7 +136,7 @@ def meet(bench: Bench, node_id: str, version: int) -> None:
     bench.node.run_iteration()
 
 
-@pytest.mark.parametrize("version", [1, PROTOCOL_VERSION - 1, PROTOCOL_VERSION])
+@pytest.mark.parametrize("version", [PROTOCOL_VERSION - 1, PROTOCOL_VERSION])
 def test_the_first_entry_has_the_version_that_all_members_support(version: int) -> None:
     bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
     assert bench.node.status().cluster_version == PROTOCOL_VERSION
@@ -149,7 +150,7 @@ def test_the_first_entry_has_the_version_that_all_members_support(version: int) 
     first = Membership.decode(bench.machine.membership)
     assert (bench.machine.applied_index, first.version, bench.node.status().cluster_version) == (1, version, version)
     assert [member.disk for member in first.members] == [1, 2, 3]
-    assert bool(first.limits) == (version >= LIMITS_MIN_VERSION)
+    assert first.limits
 
 
 def test_the_first_election_is_repeated_if_its_messages_are_lost() -> None:
@@ -163,7 +164,7 @@ def test_the_first_election_is_repeated_if_its_messages_are_lost() -> None:
     assert len(bench.wire.messages()) == 2
 
 
-@pytest.mark.parametrize("version", [3, PROTOCOL_VERSION], ids=["pinned and down", "never connected"])
+@pytest.mark.parametrize("version", [11, PROTOCOL_VERSION], ids=["pinned and down", "never connected"])
 def test_a_majority_starts_a_new_cluster_after_a_wait(version: int) -> None:
     bench = Bench(("node-1", "node-2", "node-3"), cluster_version=0)
     if version < PROTOCOL_VERSION:
@@ -189,62 +190,48 @@ def test_requests_before_the_first_election_get_the_newest_version() -> None:
     assert session[0][2] > bench.machine.applied_index, "in version 1, a session's ID is the index of its entry"
 
 
-def test_redis_commands_wait_for_an_older_leader_to_leave_version_1() -> None:
-    bench, passed = Bench(("node-1", "node-2", "node-3"), cluster_version=1), []
-    bench.node.commands.on_old_cluster = passed.append
-    for expected in False, True:       # a cluster that stays at that version is served after the wait
-        bench.redis(b"rpush", b"queue", b"job")
-        for _ in range(bench.node.parts.parameters.leader_wait_ticks * 2 // 3):
-            bench.follow()
-            bench.ticks(1)
-        assert bool(passed) == expected
-
-
-# -- operations that came with a version -----------------------------------------------------------------------------
+# -- data below the oldest supported version -------------------------------------------------------------------------
 
 
 def add(bench: Bench, number: int) -> list[Any]:
     return bench.ask(Opcode.INCR, encode_command(Kind.ENTRY_INCR, b"n", encode_number(number)))
 
 
-@pytest.fixture
-def young() -> Bench:
-    """An upgraded leader that has not heard from the other members yet."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=4, cluster_version=1)
+@pytest.mark.parametrize("version", [1, 5, 10])
+def test_old_data_is_raised_while_members_are_down_and_writes_wait_for_that(version: int) -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=version)
     bench.lead()
-    return bench
+    put, push = bench.put(b"k"), bench.redis(b"rpush", b"queue", b"job")
+    bench.node.run_iteration()
+    bench.ticks(1)
+    versions = bench.node.versions
+    assert (versions.in_log, versions.cluster, versions.reported) == (11, 0, version)
+    assert bench.node.raft.log.last_index == bench.node.raft.history.index, "no write is in the log"
+    for _ in range(5):
+        receive_status(bench, "node-2", protocol=12, time=[1000, 0])
+        acknowledge(bench)
+        bench.ticks(1)
+    assert (versions.in_log, versions.cluster) == (11, 11), "a member that is down may be pinned"
+    assert [answer[0] for answer in put + push] == [Status.OK] * 2
 
 
-def test_an_operation_that_timed_out_waiting_was_not_done(young: Bench) -> None:
-    answers = add(young, 5)
-    young.ticks(young.node.parts.parameters.leader_wait_ticks + 1)
-    young.sync()
-    assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
+def test_a_follower_forwards_no_write_to_a_leader_that_keeps_an_old_version() -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=10)
+    bench.follow()
+    put, push = bench.put(b"k"), bench.redis(b"rpush", b"queue", b"job")
+    for _ in range(bench.node.parts.parameters.leader_wait_ticks + 2):
+        bench.follow()
+        bench.ticks(1)
+        bench.sync()
+    assert [answer[0] for answer in put + push] == [Status.NO_LEADER] * 2
+    assert not bench.wire.take(Opcode.FORWARD) + bench.wire.take(Opcode.EXECUTE)
 
 
-def test_an_operation_at_its_wait_limit_runs_if_it_is_now_supported(young: Bench) -> None:
-    answers = add(young, 5)
-    for _ in range(young.node.parts.parameters.leader_wait_ticks - 1):
-        young.ticks(1)
-        acknowledge(young)
-    for follower in young.node.raft.peers:
-        receive_status(young, follower, protocol=3)
-    young.ticks(1)
-    acknowledge(young)
-    assert (young.node.versions.cluster, answers) == (3, [])
-    young.ticks(1)
-    acknowledge(young)
-    assert [(status, decode_number(payload)) for status, _, _, payload in answers] == [(Status.OK, 5)]
-
-
-def test_a_comparison_of_a_deletion_needs_a_later_version_than_its_transaction(young: Bench) -> None:
-    steps = encode_transaction([Compare(b"k", CompareTarget.DELETION_OF, Relation.LESS, 1)], [get_step(b"k")])
-    answers = young.ask(Opcode.TXN, encode_command(Kind.ENTRY_TXN, b"", steps))
-    young.sync()
-    assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
-
-
-def test_a_node_that_is_held_back_rejects_immediately(leader: Bench) -> None:
-    answers = add(leader, 5)
-    leader.sync()
-    assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
+def test_a_splitting_shard_is_raised_to_the_oldest_supported_version_and_no_further() -> None:
+    bench = Bench(("node-1",), cluster_version=10)
+    bench.node.versions._is_splitting = lambda: True
+    bench.lead()
+    for _ in range(3):
+        bench.ticks(1)
+        bench.sync()
+    assert bench.node.versions.cluster == 11

@@ -2,12 +2,13 @@
 
 import orjson
 
-from fastkv._core.codes import LIMITS_MIN_VERSION, Kind, LeaseOp, Opcode, Status
+from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY
+from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_lease_argument
 from tests.node.conftest import Bench
 
@@ -81,4 +82,4 @@ class Cluster(Bench):
 
 def status_of(role=0, **fields):
     status = {"role": role, "term": 1, "commit": 0, "applied": 0, "leader": "", "raft": "", "http": "", "hashes": []}
-    return orjson.dumps(status | {"disks": {}, "time": [1, 0], "protocol": LIMITS_MIN_VERSION} | fields)
+    return orjson.dumps(status | {"disks": {}, "time": [1, 0], "protocol": OLDEST_PROTOCOL_VERSION} | fields)

@@ -48,16 +48,15 @@ def test_a_write_admitted_under_old_rules_is_not_done(leader: Bench) -> None:
     assert [answer[0] for answer in again] == [Status.OK]
 
 
-@pytest.mark.parametrize(("version", "status"), [(10, Status.OVERLOADED), (11, Status.PERMISSION_DENIED)])
-def test_a_forwarded_write_admitted_under_other_rules_is_rejected(version, status) -> None:
-    leader = Bench(("node-1", "node-2", "node-3"), protocol_version=version)
+def test_a_forwarded_write_admitted_under_other_rules_is_rejected() -> None:
+    leader = Bench(("node-1", "node-2", "node-3"))
     leader.lead()
     leader.node.guard.auth_required = True
     former = leader.node.guard.stamp
     change_rules(leader)
     acknowledge(leader)
     forward(leader, put(b"k"), stamp=former)
-    assert statuses(leader) == [status]
+    assert statuses(leader) == [Status.PERMISSION_DENIED]
     forward(leader, put(b"k"), stamp=leader.node.guard.stamp)
     acknowledge(leader)
     assert statuses(leader) == [Status.OK]

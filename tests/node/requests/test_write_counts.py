@@ -1,6 +1,6 @@
 """The metrics for pending and failed writes, which count individual writes."""
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Opcode, Status
+from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
@@ -29,7 +29,7 @@ def test_writes_are_pending_until_they_are_applied(three: Bench) -> None:
 
 
 def test_redis_commands_are_pending_until_they_are_applied() -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=EFFECTS_MIN_VERSION)
+    bench = Bench(("node-1", "node-2", "node-3"))
     bench.lead()
     bench.sync()
     bench.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=bench.node.status().last_index))

@@ -53,7 +53,7 @@ async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[
             await pause()
         return edit.changes()
 
-    _, response = await _change(session, "ACL SETUSER", plan)
+    _, response = await _change(session, plan)
     _require_reached(response)
     return OK
 
@@ -69,7 +69,7 @@ async def delete_users(session: Session, arguments: Sequence[bytes]) -> Reply:
             found |= access.users.keys() & {each.decode(errors="surrogateescape") for each in names}
         return plan_removal(access, found)
 
-    changes, response = await _change(session, "ACL DELUSER", plan)
+    changes, response = await _change(session, plan)
     async for names in in_chunks(arguments, CHUNK_ITEMS):
         await kill_removed(session, names)
     _require_reached(response)
@@ -77,11 +77,10 @@ async def delete_users(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _change(
-    session: Session, what: str, plan: Callable[[AuthDocument], Awaitable[list[Change]]]
+    session: Session, plan: Callable[[AuthDocument], Awaitable[list[Change]]]
 ) -> tuple[list[Change], dict[str, Any]]:
     """Submit what `plan` returns for the current users. Return that and the response, or raise CommandError."""
     service = session.service
-    await session.require_capability(lambda cluster: cluster.extended_users, what)
     async with session.clients.changing_users:
         for _ in range(MAX_ATTEMPTS):
             await call_service(service.kv.confirm_permissions if service.auth_enabled else service.kv.confirm)

@@ -379,8 +379,6 @@ async def _unblock_local(sessions: list[Session], arguments: Sequence[bytes]) ->
 async def pause(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT PAUSE milliseconds [WRITE|ALL]: hold the commands of Redis clients on all nodes."""
     mode, duration_ms = _parse_pause(arguments)
-    # Older nodes would keep writing.
-    await session.require_capability(lambda cluster: cluster.peer_requests, "CLIENT PAUSE")
     session.clients.pause.begin(mode, duration_ms)
     async with session.timeout(Status.OUTCOME_UNKNOWN):
         peers = session.service.peers.ask_all(ClientCommand(b"", [b"pause", *arguments]))

@@ -1,8 +1,5 @@
 """Numbered databases: SELECT, FLUSHDB, FLUSHALL and SWAPDB.
 
-SELECT does not depend on the cluster's protocol version. While the cluster cannot store another database yet, each
-write to one fails instead. A failed SELECT would be worse: ioredis only logs it, and then uses database 0.
-
 The engine executes a flush, as it does in a transaction or script. If it cannot log each key, ranges are deleted.
 Every node reads the strings that it deletes, so a store that may not be in memory is always flushed in batches.
 """
@@ -32,7 +29,6 @@ BATCH_PATIENCE_S = 30.0
 MAX_ATOMIC_BYTES = 1 << 30
 BATCH_BYTES = 16 << 20
 """The size of the keys and values in one batch, if they have the average size."""
-_NEEDS_RANGES = frozenset({Status.TRANSACTION_TOO_LARGE.name, Status.UNSUPPORTED.name})
 
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -65,12 +61,10 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
             if not is_large:
                 return to_reply(await session.write(request))
         except CommandError as error:
-            if error.code not in _NEEDS_RANGES:
+            if error.code != Status.TRANSACTION_TOO_LARGE.name:
                 raise
         if not is_flush_mode(command[1:]):      # the engine may not have checked it
             raise CommandError(SYNTAX_ERROR)
-        if not session.service.capabilities.databases:     # the engine has waited for a read round
-            databases = databases[:1]
         is_done = False
         if await _may_fit_one_entry(session, databases) and not is_large:
             async with session.timeout(Status.OUTCOME_UNKNOWN):

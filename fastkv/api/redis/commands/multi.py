@@ -179,7 +179,7 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
 async def _run(
     session: Session, steps: list[Step], distinct: Collection[Command], watched: WatchedKeys, *, changes_db: bool
 ) -> Reply:
-    has_script = session.service.capabilities.redis_effects and any(each.may_publish for each in distinct)
+    has_script = any(each.may_publish for each in distinct)
     if has_script:
         steps = [_publish_in_engine(session, step) for step in steps]
         await session.order_script()
@@ -214,8 +214,6 @@ def _publish_in_engine(session: Session, step: Step) -> Step:
     """Move a PUBLISH to the engine, unless the session must refuse it."""
     if not step.command.publishes or step.arguments[1] in session.service.internal_channels:
         return step
-    if step.command.name == "spublish" and not session.service.capabilities.shard_channels:
-        return step         # an older leader does not know the command
     return step._replace(in_engine=True, on_session=False)
 
 

@@ -13,12 +13,11 @@ from fastkv._core.redis.commands.scripting import LOAD_SCRIPT
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import encode_array, is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
-from fastkv.api.redis.scripts.script_sharing import CHANNEL, FLUSH_CHANNEL, MAX_FETCHES
+from fastkv.api.redis.scripts.script_sharing import CHANNEL, MAX_FETCHES
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.slices import in_chunks
-from fastkv.wire.peer_requests import DeliverMessages
 
 
 async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -43,13 +42,8 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
     if not is_flush_mode(arguments):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     await session.confirm_state()       # a node that has no link to the others could not tell them
-    if session.service.capabilities.script_flush_requests:
-        async with session.timeout(Status.OUTCOME_UNKNOWN):
-            await session.clients.scripts.flushes.flush()
-        return OK
-    session.service.commands.scripts.flush()
-    session.clients.share(FLUSH_CHANNEL, b"")
-    await session.service.peers.ask_all(DeliverMessages())      # or a node could fetch a script back from a slower one
+    async with session.timeout(Status.OUTCOME_UNKNOWN):
+        await session.clients.scripts.flushes.flush()
     return OK
 
 

@@ -103,8 +103,6 @@ def _divergence(session: Session) -> Divergence | None:
 def _encoder(session: Session, divergence: Divergence | None) -> Encoder:
     time_ms = session.service.time_ms
     capabilities = session.service.capabilities
-    is_corrected = capabilities.clock_correction
-    wall_ms = time_ms if is_corrected else time.time_ns() // 1_000_000      # this node's clock may be the wrong one
     mark = secrets.token_hex(MARK_BYTES // 2).encode()
     target = parse_target(session.info.sync_options.get(TARGET, session.service.config.server.redis_rdb_target))
 
@@ -115,7 +113,7 @@ def _encoder(session: Session, divergence: Divergence | None) -> Encoder:
         is_unportable = target is None and has_unportable_stream(checkpoint, _keepalive(write))
         write(b"$EOF:%b\r\n" % mark)
         write_rdb(
-            checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, target=target, is_unportable=is_unportable,
+            checkpoint, write, time_ms=time_ms, target=target, is_unportable=is_unportable,
             divergence=divergence,
         )  # fmt: skip
         write(mark)

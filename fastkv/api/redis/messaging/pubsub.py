@@ -81,7 +81,6 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SPUBLISH channel message: send a message to a shard channel on all nodes. Return the number of receivers."""
-    await session.require_capability(lambda cluster: cluster.shard_channels, "SPUBLISH")
     if not session.command.in_exec:
         await wait_for_subscribers(session)
     check_slot(session, arguments[:1])

@@ -286,7 +286,7 @@ class SubscriberCounts:
     async def _on_update(self, peer: str, request: UpdateCounts) -> PeerReply:
         if request.replace:
             self._received[peer] = PeerCounts(peer, self._channels_bytes)
-            self._received[peer].is_arriving = self._requests.capabilities_of(peer).short_last_count_update
+            self._received[peer].is_arriving = True
         counts = self._received.get(peer)
         if counts is None:
             return PeerReply(Status.KEY_NOT_FOUND)

@@ -7,13 +7,10 @@ from collections.abc import Sequence
 from fastkv._core.codes import Status
 from fastkv.api.redis.scripts.script_flushes import ScriptFlushes
 from fastkv.service.node_service import NodeService
-from fastkv.service.upgrade.script_channels import ScriptChannels
 from fastkv.wire.peer_requests import SHA_BYTES, FetchScript, PeerReply
 
 CHANNEL = b"\0scripts"
 """The internal channel on which nodes share loaded scripts."""
-FLUSH_CHANNEL = b"\0script-flush"
-"""Replaced by `script_flushes` in protocol version 11."""
 FETCH_TIMEOUT_S = 0.5
 MAX_FETCHES = 64
 """How many scripts one command fetches at a time."""
@@ -27,25 +24,21 @@ class ScriptSharing:
         self._scripts = service.commands.scripts
         self._fetches: dict[bytes, asyncio.Task[None]] = {}
         """The fetch in progress for each name, which all commands that need the script share."""
-        self._flush_messages = 0
-        """The number of messages that FLUSH_CHANNEL has brought. Each makes earlier replies obsolete."""
         self.flushes = ScriptFlushes(self._scripts, service.peers)
         service.internal_channels[CHANNEL] = self._add
-        service.internal_channels[FLUSH_CHANNEL] = self._on_flush_message
         service.peers.handlers[FetchScript] = self._serve
-        service.peers.substitutes[FetchScript] = ScriptChannels(service, self._source_to_share)
 
     async def fetch(self, names: Sequence[bytes]) -> None:
         """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""
         missing = {name.lower() for name in names if len(name) == SHA_BYTES and self._scripts.source(name) is None}
-        if not missing or not self._peers.responsive:
+        if not missing or not self._peers.reachable:
             return
         for name in missing.difference(self._fetches):
             self._fetches[name] = self._peers.spawn(self._fetch_from_any(name))
         await asyncio.wait([self._fetches[name] for name in missing])
 
     async def _fetch_from_any(self, name: bytes) -> None:
-        attempts = [asyncio.create_task(self._fetch_from(peer, name)) for peer in self._peers.responsive]
+        attempts = [asyncio.create_task(self._fetch_from(peer, name)) for peer in self._peers.reachable]
         try:
             for attempt in asyncio.as_completed(attempts):
                 if await attempt:
@@ -57,13 +50,11 @@ class ScriptSharing:
 
     async def _fetch_from(self, peer: str, name: bytes) -> bool:
         """Ask one peer for a script, and return whether it had it."""
-        flush_messages = self._flush_messages
         reply = await self._peers.ask(peer, FetchScript(name), FETCH_TIMEOUT_S)
         if reply is None or reply.status != Status.OK or hashlib.sha1(reply.body).hexdigest().encode() != name:
             return False
         # Without another await: `flushes` relies on replies taking effect in the order of their link.
-        if flush_messages == self._flush_messages:
-            self._add(reply.body)
+        self._add(reply.body)
         return True
 
     async def _serve(self, peer: str, request: FetchScript) -> PeerReply:
@@ -81,7 +72,3 @@ class ScriptSharing:
     def _add(self, source: bytes) -> None:
         if not self.flushes.spreading:
             self._scripts.add(source)
-
-    def _on_flush_message(self, message: bytes) -> None:
-        self._flush_messages += 1
-        self._scripts.flush()
