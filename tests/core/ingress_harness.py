@@ -26,11 +26,14 @@ def put_body(key: bytes, value: bytes = b"", **options: object) -> bytes:
 class IngressHarness:
     """An ingress over an empty table, and the answers of those who asked."""
 
-    def __init__(self) -> None:
+    def __init__(self, queue_limit_bytes: int = 0) -> None:
         self.store: dict[bytes, bytes] = {}
         self.table = Table(self.store.get)
         self.wakes = 0
-        self.ingress = Ingress(self.table, self.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=OPEN_LIMIT)
+        self.ingress = Ingress(
+            self.table, self.woken,
+            value_limit_bytes=VALUE_LIMIT, open_limit_bytes=OPEN_LIMIT, queue_limit_bytes=queue_limit_bytes,
+        )  # fmt: skip
         self.ingress.random_bits = lambda bits: 2
         self.outbox = Outbox()
         self.errors: list[BaseException] = []

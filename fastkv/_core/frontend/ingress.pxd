@@ -8,6 +8,7 @@ from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.operations cimport Command, Operation
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
+from fastkv._core.frontend.write_queue cimport WriteQueue
 
 
 cdef class WriteBatch:
@@ -25,8 +26,7 @@ cdef class Ingress:
     cdef readonly Table table
     cdef readonly object on_wake
     cdef WriteBatch writes
-    cdef object queue                       # the full batches before `writes`, oldest first
-    cdef Py_ssize_t queued_bytes
+    cdef readonly WriteQueue queue          # the full batches before `writes`
     cdef WriteBatch deferred                # writes that need a newer protocol version, and separated keep-alives
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
@@ -34,7 +34,6 @@ cdef class Ingress:
     cdef bint awake
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
-    cdef Py_ssize_t queue_limit_bytes
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size
     cdef public uint8_t protocol_version    # the version that the cluster uses
     cdef public uint8_t newest_version      # the highest version it can reach; newer operations are rejected

@@ -2,6 +2,7 @@ from collections.abc import Callable
 
 from fastkv._core.frontend.read_batch import ReadBatch
 from fastkv._core.frontend.replies import Sink, Waiters
+from fastkv._core.frontend.write_queue import WriteQueue
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table
 
@@ -9,6 +10,7 @@ class WriteBatch: ...
 
 class Ingress:
     table: Table
+    queue: WriteQueue
     on_wake: Callable[[], None]
     wake_from_bytes: int
     protocol_version: int

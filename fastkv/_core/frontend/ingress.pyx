@@ -7,10 +7,8 @@ round if there is no lease.
 The first request of an iteration wakes the node. When the node runs, it takes the batches, and later requests open new
 ones. This is group commit without a timer and without an allocation per operation.
 
-A full proposal batch waits in a queue. The node takes one batch per iteration, which bounds the iteration's work.
+A full proposal batch waits in a `WriteQueue`.
 """
-
-from collections import deque
 
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -28,6 +26,7 @@ from fastkv._core.frontend.denials cimport command_denied, lease_denied
 from fastkv._core.frontend.read_batch cimport LARGE_RECORD_BYTES, ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters, refuse_foreign
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
+from fastkv._core.frontend.write_queue cimport WriteQueue
 from fastkv._core.internal_key cimport Key, to_user
 from fastkv._core.limits cimport Limit, refusal, rewritten_bytes, version_value_bytes
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
@@ -102,14 +101,13 @@ cdef class Ingress:
         self.table = table
         self.on_wake = on_wake
         self.writes = WriteBatch()
-        self.queue = deque()
+        self.queue = WriteQueue(queue_limit_bytes)
         self.deferred = WriteBatch()
         self.reads = ReadBatch()
         self.lease_reads = ReadBatch()
         self.awake = False
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
-        self.queue_limit_bytes = queue_limit_bytes
         self.growth_limit_bytes = PY_SSIZE_T_MAX
         self.protocol_version = self.newest_version = 0xFF      # every feature, unless the node says otherwise
         self.databases = DEFAULT_DATABASES
@@ -320,8 +318,8 @@ cdef class Ingress:
 
     cdef int queue_open_batch(self) except -1:
         """Move the open batch's writes to the queue. The batch stays open, because the caller adds to it next."""
-        self.queued_bytes += self.writes.entries.buffer.length
-        self.queue.append(self.writes.split_off())
+        cdef WriteBatch full = self.writes.split_off()
+        self.queue.push(full, full.waiters, full.entries.buffer.length)
         return self.wake()
 
     cdef uint8_t* propose(
@@ -331,7 +329,7 @@ cdef class Ingress:
         cdef uint8_t* entry
         cdef uint16_t status = self.refuse_writes
         if status == Status.OK and batch.entries.buffer.length + nbytes > self.open_limit_bytes and batch.entries.count:
-            if batch is self.writes and self.queued_bytes < self.queue_limit_bytes:
+            if batch is self.writes and self.queue.has_room():
                 self.queue_open_batch()
             else:
                 status = Status.OVERLOADED
@@ -459,14 +457,13 @@ cdef class Ingress:
     @property
     def writes_bytes(self):
         """The size of the open proposal batch and the queued ones."""
-        return self.queued_bytes + self.writes.entries.buffer.length
+        return self.queue.nbytes + self.writes.entries.buffer.length
 
     def take_writes(self):
         """Return the oldest proposal batch and its waiters, or None. Wake the node again if another batch remains."""
         cdef WriteBatch batch = self.writes
-        if self.queue:
-            batch = self.queue.popleft()
-            self.queued_bytes -= batch.entries.buffer.length
+        if self.queue.nbytes:
+            batch = self.queue.pop()
             self.wake()
         elif batch.entries.count:
             self.writes = WriteBatch()
@@ -476,13 +473,9 @@ cdef class Ingress:
 
     def refuse_open_writes(self, uint16_t status):
         """Fail the writes that the node has not taken yet."""
-        cdef WriteBatch batch
-        cdef list batches = [*self.queue, self.writes, self.deferred]
-        self.queue.clear()
-        self.queued_bytes = 0
+        cdef tuple open_waiters = (self.writes.waiters, self.deferred.waiters)
         self.writes, self.deferred = WriteBatch(), WriteBatch()
-        for batch in batches:
-            batch.waiters.fail(status)
+        self.queue.refuse(status, open_waiters)
 
     def take_deferred_writes(self):
         """Like `take_writes`, for writes that wait for a newer protocol version. Also returns that version."""

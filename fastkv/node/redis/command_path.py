@@ -571,6 +571,8 @@ class CommandPath:
         self._leader.check_invariants(thorough=thorough)
         if not thorough:
             return
+        self.ingress.queue.check_invariants()
+        self.ingress.ingress.queue.check_invariants()
         batches = [*self._unsent, *self._attempts()]
         require(self._nbytes == sum([each.nbytes for each in batches]), "the size of the batches is their sum")
         require(self._blocked_bytes == sum(map(_excess_bytes, batches)), "the size of blocked commands is their sum")

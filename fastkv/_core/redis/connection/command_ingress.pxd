@@ -3,6 +3,7 @@
 cimport cython
 
 from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.frontend.write_queue cimport WriteQueue
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.connection.pop_tickets cimport PopTickets, Releaser
 from fastkv._core.redis.engine cimport Engine
@@ -23,8 +24,7 @@ cdef class CommandIngress:
     cdef readonly Engine engine         # for the leader, whose requests may pause
     cdef readonly Engine reader         # for requests that run on the event loop's own stack
     cdef CommandBatch writes            # the open batch for the leader
-    cdef object queue                   # the full batches before it, oldest first
-    cdef Py_ssize_t queued_bytes
+    cdef readonly WriteQueue queue      # the full batches before it
     cdef CommandBatch reads             # the open batch of `read_round`
     cdef object read_round
     cdef CommandBatch lease_reads       # the open batch of `lease_round`

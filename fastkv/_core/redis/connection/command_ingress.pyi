@@ -3,6 +3,7 @@ from enum import IntEnum
 from typing import final
 
 from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.write_queue import WriteQueue
 from fastkv._core.redis.connection.pop_tickets import PopTickets, Releaser
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.requests import CommandBatch
@@ -18,6 +19,7 @@ class CommandIngress:
     ingress: Ingress
     engine: Engine
     reader: Engine
+    queue: WriteQueue
     wakes: bool
     tickets: PopTickets
     releaser: Releaser

@@ -13,6 +13,7 @@ from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiter
+from fastkv._core.frontend.write_queue cimport WriteQueue
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.connection.pop_tickets cimport PopTickets
 from fastkv._core.redis.engine cimport (
@@ -58,13 +59,13 @@ cdef class CommandIngress:
         self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
         self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
         self.arguments, self.replies = Arguments(), Arguments()
-        self.queue, self.tickets = deque(), PopTickets()
+        self.queue, self.tickets = WriteQueue(ingress.queue.limit_bytes), PopTickets()
 
     cpdef int refusal(self, bint writes) noexcept:
         """Return the Status with which a request is refused now, or OK."""
         cdef int status = self.ingress.refuse_writes if writes else self.ingress.refuse_reads
         cdef CommandBatch batch = self.writes if writes else self.reads
-        if writes and self.queued_bytes < self.ingress.queue_limit_bytes:
+        if writes and self.queue.has_room():
             return status
         if not writes and self.is_open(self.lease_reads) and size_of(self.lease_reads) > self.ingress.open_limit_bytes:
             batch = self.lease_reads
@@ -100,8 +101,7 @@ cdef class CommandIngress:
             return None
         if size_of(self.writes) > self.ingress.open_limit_bytes:
             full = close_writes(self)
-            self.queue.append(full)
-            self.queued_bytes += full.requests.length
+            self.queue.push(full, full.waiters, full.requests.length)
         if self.wakes:
             self.ingress.wake()
         return self.writes
@@ -174,25 +174,18 @@ cdef class CommandIngress:
     @property
     def has_writes(self):
         """Whether a batch for the leader has requests."""
-        return len(self.queue) > 0 or self.writes.waiters.count > 0 or len(self.writes.members) > 0
+        return self.queue.nbytes > 0 or self.writes.waiters.count > 0 or len(self.writes.members) > 0
 
     def take_writes(self):
         """Return the oldest batch for the leader. Wake the node again if another batch remains."""
-        if not self.queue:
+        if not self.queue.nbytes:
             return close_writes(self)
-        cdef CommandBatch batch = self.queue.popleft()
-        self.queued_bytes -= batch.requests.length
         self.ingress.wake()
-        return batch
+        return self.queue.pop()
 
     def refuse_open_writes(self, uint16_t status):
         """Fail the requests for the leader that the node has not taken yet."""
-        cdef CommandBatch batch
-        cdef list batches = [*self.queue, close_writes(self)]
-        self.queue.clear()
-        self.queued_bytes = 0
-        for batch in batches:
-            batch.waiters.fail(status)
+        self.queue.refuse(status, (close_writes(self).waiters,))
 
 
 cdef inline bint has_reads(ReadBatch batch) except -1:
@@ -204,11 +197,11 @@ cdef int find_pending(CommandIngress owner) except -1:
     cdef int pending = 0
     if ingress.has_other_work or (len(owner.paused) and not ingress.table.is_applying):
         pending |= PENDING_BACKGROUND
-    if ingress.writes.entries.count or ingress.queued_bytes or ingress.deferred.entries.count:
+    if ingress.writes.entries.count or ingress.queue.nbytes or ingress.deferred.entries.count:
         pending |= PENDING_WRITES
     if has_reads(ingress.reads) or has_reads(ingress.lease_reads):
         pending |= PENDING_READS
-    if owner.writes.waiters.count or owner.writes.members or owner.queue:
+    if owner.writes.waiters.count or owner.writes.members or owner.queue.nbytes:
         pending |= PENDING_COMMANDS
     return pending
 
