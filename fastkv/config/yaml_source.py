@@ -4,7 +4,6 @@ The YAML is composed, not loaded: each node keeps its position, duplicate keys a
 only strings, lists and mappings. `parsers` interprets the strings.
 """
 
-import codecs
 import difflib
 import re
 from collections.abc import Iterable, Iterator
@@ -15,6 +14,7 @@ import yaml
 
 from fastkv.config.names import name_hint
 from fastkv.errors import ConfigError
+from fastkv.support.byte_order_marks import marked_encoding
 from fastkv.support.lookalikes import describe, explain, find_lookalike, is_invisible
 from fastkv.support.redaction import HIDDEN, redact
 
@@ -29,7 +29,7 @@ _QUOTED_INPUT = re.compile(r"""(?:, but found|(?<=character)|(?<=alias)|(?<=hand
 """Matches the parts of a PyYAML message that quote the file, which may hold a password, but not `'<token>'` names."""
 _AFTER_KEY = re.compile(r"(?s)([\s:=\uff1a]).+")
 """Matches the value that ends up in a key if the space after the colon is missing or `=` is used instead."""
-_SECRET_LINE = re.compile(rb"pass|secret|token|admin_file|@", re.IGNORECASE)
+_SECRET_LINE = re.compile(r"pass|secret|token|admin_file|@", re.IGNORECASE)
 
 
 class Element:
@@ -172,15 +172,17 @@ def read_document(path: Path) -> Element | None:
 
 
 def _decoded(path: Path, data: bytes) -> str:
-    """Decode a file as UTF-8, or as UTF-16 if it starts with that byte-order mark."""
-    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    """Decode a file by its byte-order mark, or else as UTF-8."""
     try:
-        return data.decode(encoding)
+        return data.decode(marked_encoding(data) or "utf-8")
     except UnicodeDecodeError as error:
-        line_number = data.count(b"\n", 0, error.start) + 1
-        is_secret = _SECRET_LINE.search(data.split(b"\n")[line_number - 1])
-        byte = "a byte" if is_secret else f"the byte {data[error.start]:#04x}"
-        raise ConfigError(f"{path}:{line_number}: {byte} is not valid UTF-8: save the file as UTF-8") from None
+        text, at = error.object.decode(error.encoding, "replace"), error.start
+        line_number = error.object[:at].decode(error.encoding).count("\n") + 1
+        is_secret = _SECRET_LINE.search(text.split("\n")[line_number - 1])
+        byte = "a byte" if is_secret else f"the byte {error.object[at]:#04x}"
+        raise ConfigError(
+            f"{path}:{line_number}: {byte} is not valid {error.encoding.upper()}: save the file as UTF-8"
+        ) from None
 
 
 class _Loader(yaml.SafeLoader):

@@ -77,14 +77,11 @@ class UnreadableError(ValueError):
 
 
 def encode_text(text: str, what: str) -> bytes:
-    """Encode text as UTF-8. Raises UnreadableError if it contains bytes that were invalid in the file's encoding."""
+    """Encode text as UTF-8. Raises UnreadableError for half of a surrogate pair, which JSON can write as an escape."""
     try:
         return text.encode()
     except UnicodeEncodeError as error:
-        byte = ord(text[error.start]) & 0xFF
-        raise UnreadableError(
-            f"{what} has a byte (0x{byte:02x}) that is not UTF-8: save the file as UTF-8, or pass its --encoding"
-        ) from None
+        raise UnreadableError(f"{what} has the unpaired surrogate {text[error.start]!a}: use base64") from None
 
 
 def from_base64(text: object, what: str) -> bytes:

@@ -137,7 +137,7 @@ def test_localhost_has_many_spellings(tmp_path: Path) -> None:
 NAMED = 'cluster:\n  name: "München"\n'
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_a_file_in_unicode_is_read(tmp_path: Path, encoding: str, end: str) -> None:
     assert load(tmp_path, NAMED.replace("\n", end).encode(encoding)).cluster.name == "München"
@@ -147,6 +147,8 @@ def test_a_file_in_unicode_is_read(tmp_path: Path, encoding: str, end: str) -> N
     ("content", "reason"),
     [
         (NAMED.encode("cp1252"), ":2: the byte 0xfc is not valid UTF-8: save the file as UTF-8"),
+        (b"\xef\xbb\xbf" + NAMED.encode("cp1252"), ":2: the byte 0xfc is not valid UTF-8"),
+        (NAMED.encode("utf-16") + b"x", ":3: the byte 0x78 is not valid UTF-16"),
         ("raft:\n".encode("utf-16-le"), ":1: contains the control character 0x00"),
         (b"raft:\n\theartbeat_timeout_ms: 20", ":2: not valid YAML: a tab indents the line: use spaces"),
         ("cluster:\n  name:\u00a0shop\n  join: true".encode(), ":2: contains a no-break space (U+00A0): use a"),

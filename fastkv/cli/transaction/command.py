@@ -13,6 +13,7 @@ from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.errors import PreconditionFailed
+from fastkv.support.byte_order_marks import marked_encoding
 from fastkv.support.json_codec import standard_dumps
 
 
@@ -49,7 +50,7 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """
     if sys.stdin.isatty():
         click.echo("Type the transaction, one condition or step per line. Finish with Ctrl-D.", err=True)
-    text = read_all(sys.stdin.buffer).decode("utf-8-sig", errors="surrogateescape")
+    text = _decode(read_all(sys.stdin.buffer))
     if not text.strip():
         raise click.UsageError("standard input is empty: expected a transaction")
     with exit_on_error(as_json=as_json):
@@ -66,3 +67,14 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
             click.echo("a condition failed" + ("" if done.decides else "; nothing was changed"), err=True)
         click.echo(f"revision {done.revision}")
     sys.exit(Exit.DONE if done.succeeded else Exit.FAILED)
+
+
+def _decode(data: bytes) -> str:
+    """Decode by the byte-order mark. Without one, keys and values keep their exact bytes, as in arguments."""
+    encoding = marked_encoding(data)
+    try:
+        return data.decode(encoding) if encoding else data.decode(errors="surrogateescape")
+    except UnicodeDecodeError as error:
+        raise click.UsageError(
+            f"standard input has a byte-order mark, but is not valid {error.encoding.upper()}: {error.reason}"
+        ) from None

@@ -25,14 +25,11 @@ def read_entries(
     `header` specifies whether a table's first row is a header; None detects it. `partial` accepts a file that declares
     that it has only some of the keys.
     """
-    try:
-        head = text.read(HEAD_BYTES)
-        text.seek(0)
-        if not head.strip():
-            raise BadImportError("the file is empty")
-        if kind == "json" or (kind == "auto" and header is None and is_json(head)):
-            yield from read_json(text, partial=partial)
-        else:
-            yield from read_table(text, head, header=header, certain=kind == "csv" or header is not None)
-    except UnicodeDecodeError as error:
-        raise BadImportError(f"the file is not {error.encoding.upper()} text: pass its --encoding") from None
+    head = text.read(HEAD_BYTES)
+    text.seek(0)
+    if not head.strip():
+        raise BadImportError("the file is empty")
+    if kind == "json" or (kind == "auto" and header is None and is_json(head)):
+        yield from read_json(text, partial=partial)
+    else:
+        yield from read_table(text, head, header=header, certain=kind == "csv" or header is not None)

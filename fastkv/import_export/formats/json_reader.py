@@ -44,16 +44,12 @@ def read_json(text: TextIO, *, partial: bool = False) -> Iterator[Entry | Refuse
     first = [line for _, line in islice(_content(text), 2)]
     text.seek(0)
     try:
-        alone = _parse_json(first[0]) if len(first) == 2 else None
+        alone = loads(first[0]) if len(first) == 2 else None
     except ValueError:
         alone = None
     if isinstance(alone, dict) and not is_etcd(alone):
         return join_parts(_lines(text))
     return join_parts(_documents(text.read(), partial))
-
-
-def _parse_json(text: str) -> Any:
-    return loads(text) if text.isascii() else json.loads(text)    # orjson rejects lone surrogates
 
 
 def _content(text: TextIO) -> Iterator[tuple[int, str]]:
@@ -68,7 +64,7 @@ def _lines(text: TextIO) -> Iterator[Entry | Refused | Part]:
             yield invalid
             invalid = None
         try:
-            found = _parse_json(line)
+            found = loads(line)
         except ValueError as error:
             invalid = Refused(number, f"not JSON: {error}")
         else:

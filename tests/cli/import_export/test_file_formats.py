@@ -68,7 +68,7 @@ ETCD = json.dumps(
     ],
     ids=["csv", "Windows", "lines", "array", "comments", "object", "indented", "consul", "etcd", "etcd through jq"],
 )
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 def test_every_format_is_detected_in_every_self_describing_encoding(
     tmp_path: Path, content: str, encoding: str
 ) -> None:
@@ -111,7 +111,7 @@ def test_csv_round_trips_every_byte(stored: dict[bytes, bytes], escaped: bool) -
     [
         ("key,value\na,1\nb,hello, world\n", 3, "must be quoted"),
         ("key,value\na,1\n  \nb\n", 4, "1 columns, not 2"),
-        ("a,1\nb,J\xfcrgen\n".encode("latin-1"), 2, "0xfc) that is not UTF-8"),
+        ('[{"key":"a","value":"1"},\n{"key":"b","value":"\\ud800"}]', 2, "value has the unpaired surrogate '\\ud800'"),
         ('{"key":"a","value":"1"}\n{"key":"b","value":2}\n', 2, "2, which is not a string: put it in quotes"),
         ('{"key":"a","value":"1"}\n{"key":"b"}\n', 2, "expected an object with key"),
         ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":"soon"}', 2, "invalid ttl 'soon'"),
@@ -166,8 +166,9 @@ def test_one_bad_entry_is_named_and_the_others_are_read(
         ("key,value,value\na,1,2\n", "more than one column named 'value'"),
         (b"PK\x03\x04\x14", "save it as CSV"),
         (b"\x1f\x8b\x08", "zcat FILE | fastkv import -"),
-        (bytes(range(256)) * 8, "expected two columns"),
-        ("a,1\n".encode("utf-16") + b"\x00", "not UTF-16"),
+        (bytes(range(1, 128)) * 8, "expected two columns"),
+        ("a,1\n".encode("utf-16") + b"\x00", "line 2: the file is not UTF-16 (byte 0x00: truncated data): it is"),
+        (b"\xef\xbb\xbfa,1\nb,\xfc\n", "line 2: the file is not UTF-8 (byte 0xfc: invalid start byte): it is corrupt"),
     ],
 )
 def test_an_invalid_file_is_refused_with_the_cause(
@@ -182,6 +183,45 @@ def test_another_encoding_can_be_named(tmp_path: Path) -> None:
     assert pairs("a,Jürgen\n".encode("cp1252"), tmp_path, "cp1252") == {"a": "Jürgen"}
     with pytest.raises(BadImportError, match="unknown encoding 'klingon'"):
         pairs("a,1\n", tmp_path, "klingon")
+    with pytest.raises(BadImportError, match="unknown encoding 'base64'"):
+        pairs("a,1\n", tmp_path, "base64")
+
+
+@pytest.mark.parametrize("row", ["{},{}\n", '{{"key": "{}", "value": "{}"}}\n'], ids=["csv", "json"])
+@pytest.mark.parametrize("rows_before", [1, 20_000])
+def test_an_invalid_byte_refuses_the_file_and_names_its_line(tmp_path: Path, row: str, rows_before: int) -> None:
+    """In GBK, the first value is also valid UTF-8, for another character."""
+    content = (row.format("a", "模") * rows_before + row.format("b", "中文") + row.format("c", "3")).encode("gbk")
+    with pytest.raises(BadImportError) as refused:
+        entries(content, tmp_path)
+    assert str(refused.value).startswith(f"line {rows_before + 1}: the file is not UTF-8 (byte 0xd6: ")
+    assert "pass its --encoding" in str(refused.value)
+    assert pairs(content, tmp_path, "gbk") == {"a": "模", "b": "中文", "c": "3"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+@pytest.mark.parametrize("key", ["a", "北上"])        # the second has the byte of a line break before any NUL
+def test_wide_characters_without_a_mark_need_the_option(tmp_path: Path, encoding: str, key: str) -> None:
+    content = f"{key},1\nb,2".encode(encoding)
+    with pytest.raises(BadImportError, match=r"NUL bytes, like UTF-16 .* pass its --encoding"):
+        entries(content, tmp_path)
+    with pytest.raises(BadImportError, match="no byte-order mark: pass --encoding utf-16-le or utf-16-be"):
+        entries(content, tmp_path, "utf-16")
+    assert pairs(content, tmp_path, encoding) == {key: "1", "b": "2"}
+
+
+def test_nuls_are_data_in_an_export_or_with_the_option(tmp_path: Path) -> None:
+    row = csv_format.row(b"\0a", b"1\0")
+    for escaped in (False, True):
+        assert pairs(csv_format.header_row(escaped=escaped) + row, tmp_path) == {"\0a": "1\0"}
+    assert pairs(row, tmp_path, "utf-8") == {"\0a": "1\0"}
+
+
+@pytest.mark.parametrize(
+    ("encoding", "option"), [("utf-8", "utf-8"), ("utf-8", "cp1252"), ("utf-16-be", "utf-16-be")]
+)
+def test_a_mark_takes_precedence_over_the_option(tmp_path: Path, encoding: str, option: str) -> None:
+    assert pairs("\ufeffa,Jürgen\n".encode(encoding), tmp_path, option) == {"a": "Jürgen"}
 
 
 def test_an_invalid_line_before_the_last_is_one_refused_entry(tmp_path: Path) -> None:

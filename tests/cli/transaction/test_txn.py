@@ -164,9 +164,16 @@ def test_an_empty_transaction_is_refused() -> None:
 
 
 @pytest.mark.e2e
-def test_editor_artefacts_are_tolerated(one_node: str) -> None:
-    text = "\ufeffput marks:a 1\r\nget marks:a\r\n".encode()
-    assert run("txn", "--endpoints", one_node, stdin=text).stdout.startswith("marks:a\t1\n")
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_editor_artefacts_are_tolerated(one_node: str, encoding: str) -> None:
+    text = "put marks:a Jörg\r\nget marks:a\r\n".encode(encoding)
+    assert run("txn", "--endpoints", one_node, stdin=text).stdout.startswith("marks:a\tJörg\n")
+
+
+def test_input_that_contradicts_its_byte_order_mark_is_refused() -> None:
+    result = run("txn", stdin="put a 1".encode("utf-16")[:-1])
+    assert result.exit_code == 2
+    assert "has a byte-order mark, but is not valid UTF-16" in result.stderr
 
 
 def asked(endpoints: str, text: str, *options: str) -> tuple[int, Any]:
