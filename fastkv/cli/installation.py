@@ -13,7 +13,6 @@ SERVER_PACKAGES = {
     "httptools": "httptools",
     "lmdb": "lmdb",
     "lupa": "lupa",
-    "orjson": "orjson",
     "prometheus_client": "prometheus-client",
     "re2": "google-re2",
     "uvloop": "uvloop",

@@ -5,11 +5,11 @@ import sys
 import time
 
 import click
+import orjson
 
 from fastkv.cli.output import as_fields, escape_bytes, on_terminal
 from fastkv.client import Client, Item, SyncScan
 from fastkv.codec.items import TYPES_WITH_VALUES
-from fastkv.support.json_codec import dumps
 
 
 class TtlLookup:
@@ -57,7 +57,7 @@ def print_items(scan: SyncScan, ttls: TtlLookup | None, *, as_json: bool) -> Non
     """
     if as_json:
         while page := scan.next_page():
-            click.echo(b"\n".join(dumps(item_fields(item, ttls)) for item in page))
+            click.echo(b"\n".join(orjson.dumps(item_fields(item, ttls)) for item in page))
     elif on_terminal():
         while page := scan.next_page():
             click.echo("\n".join(_line(item) + _time_left(item, ttls) for item in page))

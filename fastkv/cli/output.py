@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NoReturn
 
 import click
+import orjson
 
 from fastkv.cli.hints import hint_for
 from fastkv.codec import escape
 from fastkv.codec import escape_bytes as escape_bytes
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
-from fastkv.support.json_codec import dumps
 from fastkv.support.redaction import redact
 
 COLUMN_GAP = "  "
@@ -52,11 +52,11 @@ def covered_shard() -> str:
     return str(context.meta.get(COVERED_SHARD, "")) if context else ""
 
 
-def print_json(value: Any, encode: Callable[[Any], bytes] = dumps) -> None:
+def print_json(value: Any) -> None:
     """Print a JSON document on one line, in UTF-8 regardless of the terminal's encoding, with the shard it covers."""
     if isinstance(value, dict) and (shard := covered_shard()):
         value = {"shard": shard, **value}
-    click.echo(encode(value))
+    click.echo(orjson.dumps(value))
 
 
 def fail(message: str, code: str, status: Exit, *, as_json: bool = False, **more: Any) -> NoReturn:

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable
 
 import click
+import orjson
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.error_handling import discard_output
@@ -18,7 +19,6 @@ from fastkv.cli.raw_args import ExecCommand
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.subprocesses import encode_variable, run, until_stopped
 from fastkv.client import Change, ClientClosed
-from fastkv.support.json_codec import dumps
 
 
 @click.command(cls=ExecCommand)
@@ -109,7 +109,7 @@ def on_stdout_closed(end: Callable[[], None]) -> None:
 def _document(change: Change, *, prev: bool) -> bytes:
     item = item_fields(change.item) if change.item.exists else as_fields("key", change.key)
     previous = {"prev": item_fields(change.prev) if change.prev else None} if prev else {}
-    return dumps({"kind": change.kind, **item, "revision": change.revision, **previous})
+    return orjson.dumps({"kind": change.kind, **item, "revision": change.revision, **previous})
 
 
 def _line(change: Change, *, prev: bool) -> str:

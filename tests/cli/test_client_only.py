@@ -7,12 +7,10 @@ import sys
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
-import orjson
 import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.support.json_codec import standard_dumps
 from tests.client.client_only import ClientOnly
 
 pytestmark = pytest.mark.integration
@@ -93,8 +91,3 @@ def test_only_a_node_ignores_the_variable(command: str, compiled: bool) -> None:
     environment = {**os.environ, "FASTKV_NO_EXTENSIONS": "1"}
     output = subprocess.check_output([sys.executable, "-c", program, command, "--help"], env=environment, text=True)
     assert output.splitlines()[-1] == str(compiled)
-
-
-def test_json_is_the_same_without_orjson() -> None:
-    value = {"text": "".join(map(chr, range(0x2100))) + "😀", "more": [2**64 - 1, -1, 0.001, 30.0, None, True, (), {}]}
-    assert standard_dumps(value) == orjson.dumps(value)

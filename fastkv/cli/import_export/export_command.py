@@ -11,6 +11,7 @@ from typing import Any, BinaryIO
 from urllib.parse import quote
 
 import click
+import orjson
 
 from fastkv.cli.client_factory import selected_db
 from fastkv.cli.import_export.connections import resp_client
@@ -30,7 +31,6 @@ from fastkv.import_export.records import LIBRARY_TYPE, from_base64
 from fastkv.import_export.redis.rdb_download import download_rdb
 from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.rdb.target import VALKEY, normalize_target
-from fastkv.support.json_codec import dumps, loads
 from fastkv.wire.resp import ReplyError
 
 REPORT_EVERY = 1000
@@ -186,9 +186,9 @@ def export(
             _write_table(_by_database(records), out, escaped=not raw)
             omissions += [f"CSV cannot hold the function library {name!r}; use --format json" for name in libraries]
         else:
-            out.writelines(dumps(record) + b"\n" for record in _by_database(records))
+            out.writelines(orjson.dumps(record) + b"\n" for record in _by_database(records))
             for source in libraries.values():
-                out.write(dumps({"type": LIBRARY_TYPE, **as_fields("value", source)}) + b"\n")
+                out.write(orjson.dumps({"type": LIBRARY_TYPE, **as_fields("value", source)}) + b"\n")
     if changed > MAX_REPORTED_KEYS:
         warnings.append(f"{changed - MAX_REPORTED_KEYS:,} more collections changed during the export")
     if changed:
@@ -260,10 +260,10 @@ def _by_database(records: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
                 continue
             if db not in spools:
                 spools[db] = stack.enter_context(tempfile.TemporaryFile())
-            spools[db].write(dumps(record) + b"\n")
+            spools[db].write(orjson.dumps(record) + b"\n")
         for db in sorted(spools):
             spools[db].seek(0)
-            yield from (loads(line.decode()) for line in spools[db])
+            yield from (orjson.loads(line) for line in spools[db])
 
 
 def _resolve_single_argument(
@@ -329,12 +329,12 @@ def _write_table(records: Iterable[dict[str, Any]], out: BinaryIO, *, escaped: b
     with tempfile.TemporaryFile() as spool:
         for record in records:
             used.update(record)
-            spool.write(dumps(record) + b"\n")
+            spool.write(orjson.dumps(record) + b"\n")
         columns = [name for name in expiry.EXPORT_FIELDS if name in used]
         out.write(csv_format.header_row(columns, escaped=escaped).encode())
         spool.seek(0)
         for line in spool:
-            record = loads(line.decode())
+            record = orjson.loads(line)
             more = [str(record.get(name, "")) for name in columns]
             out.write(csv_format.row(_bytes(record, "key"), _bytes(record, "value"), more, escaped=escaped).encode())
 

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import quote
 
+import orjson
+
 from fastkv.cli.node_identity import Identity, is_current, send_admin
 from fastkv.cli.output import as_fields
 from fastkv.cli.site.losses import Losses, resp_client_of
@@ -31,7 +33,6 @@ from fastkv.import_export.formats.rdb import find_divergence, is_rdb, read_rdb
 from fastkv.import_export.records import name_key
 from fastkv.import_export.redis.rdb_download import download_rdb
 from fastkv.model.sites import epoch_of
-from fastkv.support.json_codec import dumps
 
 PRINTED_DELETIONS = 20
 
@@ -187,9 +188,9 @@ def _discarded_file(file: Path) -> Path:
 def _save_discarded(losses: Losses, file: Path) -> None:
     with _create_durably(file) as out:
         for name, relation in losses.differences.items():
-            out.write(dumps({"replaced": f"{name} {relation} the active site"}) + b"\n")
+            out.write(orjson.dumps({"replaced": f"{name} {relation} the active site"}) + b"\n")
         for key in losses.deletions():
-            out.write(dumps({"deleted": {"db": key.db, **as_fields("key", key.name)}}) + b"\n")
+            out.write(orjson.dumps({"deleted": {"db": key.db, **as_fields("key", key.name)}}) + b"\n")
 
 
 @contextmanager

@@ -4,6 +4,8 @@ import enum
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+import orjson
+
 from fastkv.cli.item_format import item_fields
 from fastkv.cli.output import as_fields, escape_bytes
 from fastkv.client import Item
@@ -90,7 +92,7 @@ class Branch:
         self._steps.transaction(builder.transaction)
         self._added.append(("txn", {"within": builder}))
 
-    def as_json(self, results: Sequence[Any], revision: int) -> list[dict[str, Any]]:
+    def as_json(self, results: Sequence[Any], revision: int) -> list[dict[str, Any] | orjson.Fragment]:
         """Return each step's result in the JSON format of the command with the same name."""
         return [
             _as_json(verb, fields, result, revision)
@@ -129,9 +131,9 @@ class TransactionBuilder:
         return self.then if self.transaction.succeeded else self.otherwise
 
 
-def _as_json(verb: str, fields: dict[str, Any], result: Any, revision: int) -> dict[str, Any]:
+def _as_json(verb: str, fields: dict[str, Any], result: Any, revision: int) -> dict[str, Any] | orjson.Fragment:
     if verb == "txn":
-        return dict(fields["within"].as_json(revision))
+        return orjson.Fragment(orjson.dumps(fields["within"].as_json(revision)))    # orjson nests only 255 levels
     if verb == "scan":
         return {"items": [item_fields(item) for item in result]}
     name = "prefix" if fields.get("prefix") is not None else "key"

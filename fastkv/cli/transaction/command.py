@@ -14,7 +14,6 @@ from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.errors import PreconditionFailed
 from fastkv.support.byte_order_marks import marked_encoding
-from fastkv.support.json_codec import standard_dumps
 
 
 @click.command()
@@ -59,7 +58,7 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
             kv.commit(builder.transaction)
     done = builder.transaction
     if as_json:
-        print_json(builder.as_json(done.revision), standard_dumps)      # it may be too deep for orjson
+        print_json(builder.as_json(done.revision))
     else:
         for line in builder.as_lines():
             click.echo(line)

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, TextIO
 
+import orjson
+
 from fastkv.import_export.collections.elements import Elements
 from fastkv.import_export.formats import collection_json, expiry
 from fastkv.import_export.formats.collection_json import Part, join_parts
@@ -24,7 +26,6 @@ from fastkv.import_export.records import (
     from_base64,
     refused_key,
 )
-from fastkv.support.json_codec import loads
 
 EXPECTED = "expected an object with key (or key_base64) and value (or value_base64)"
 FIELDS = frozenset({"key", "key_base64", "value", "value_base64"})
@@ -44,7 +45,7 @@ def read_json(text: TextIO, *, partial: bool = False) -> Iterator[Entry | Refuse
     first = [line for _, line in islice(_content(text), 2)]
     text.seek(0)
     try:
-        alone = loads(first[0]) if len(first) == 2 else None
+        alone = orjson.loads(first[0]) if len(first) == 2 else None
     except ValueError:
         alone = None
     if isinstance(alone, dict) and not is_etcd(alone):
@@ -64,7 +65,7 @@ def _lines(text: TextIO) -> Iterator[Entry | Refused | Part]:
             yield invalid
             invalid = None
         try:
-            found = loads(line)
+            found = orjson.loads(line)
         except ValueError as error:
             invalid = Refused(number, f"not JSON: {error}")
         else:

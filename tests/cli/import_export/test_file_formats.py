@@ -224,6 +224,15 @@ def test_a_mark_takes_precedence_over_the_option(tmp_path: Path, encoding: str, 
     assert pairs("\ufeffa,Jürgen\n".encode(encoding), tmp_path, option) == {"a": "Jürgen"}
 
 
+@pytest.mark.parametrize("layout", ["{}\n{}\n", "[{},\n{}]"], ids=["lines", "array"])
+def test_a_large_integer_is_never_stored_rounded(tmp_path: Path, layout: str) -> None:
+    large = 10**30 + 1
+    rows = {"key": "ä", "value": str(large), "id": large}, {"key": "ö", "value": large}
+    stored, refused = entries(layout.format(*(json.dumps(row, ensure_ascii=False) for row in rows)), tmp_path)
+    assert (stored.value, stored.warnings) == (b"%d" % large, ("the field 'id' is not imported",))
+    assert "not a string: put it in quotes" in refused.cause
+
+
 def test_an_invalid_line_before_the_last_is_one_refused_entry(tmp_path: Path) -> None:
     found = entries('{"key":"a","value":"1"}\n{"key":\n{"key":"c","value":"3"}\n', tmp_path)
     assert [(type(entry), entry.line) for entry in found] == [(Entry, 1), (Refused, 2), (Entry, 3)]
