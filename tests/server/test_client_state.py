@@ -180,7 +180,7 @@ FIELDS = {
     RunningCommand: "deadline held",
     ClientInfo: "library library_version local_port name on_cluster_port on_sentinel_port peer proxy_stage "
     "started_at sync_options",
-    Subscriber: "_id _info _registry _unconfirmed connection names",
+    Subscriber: "_held _id _info _registry _unconfirmed connection names",
     WatchedKeys: "revisions",
     Tracker: "client id mode pending permissions prefixes redirect",
     ClientRegistry: "_first_id backups channels counts denials scripts invalidations listing monitor pause "

@@ -97,8 +97,6 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
         tracking.after_command(session, arguments[0])
     if skipped or session.state.replies_off:
         result = _silence(session, result)
-    if session.subscriber.has_changed:
-        return await session.subscriber.confirm(session.clients.counts.share(), result, ends_command=True)
     return result
 
 

@@ -284,9 +284,10 @@ class RedisServer:
         arguments_bytes = connection.command_bytes + STRING_BYTES * len(arguments)
         session.command.memory_bytes = TASK_BYTES + COMMAND_COPIES * arguments_bytes
         if error is None and arguments[0].lower() in SUBSCRIPTION_COMMANDS:
-            if connection not in self._next_changes:
-                self._spawn(self._change_subscriptions(connection))
+            is_running = connection in self._next_changes
             self._next_changes[connection] = arguments
+            if not is_running:
+                self._spawn(self._change_subscriptions(connection), eager_start=True)
         else:
             self._spawn(self._run_command(connection, arguments, error))
 
@@ -359,15 +360,15 @@ class RedisServer:
             self.limit.protect(connection)
         return True
 
-    def _spawn(self, work: Coroutine[None, None, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
+    def _spawn(self, work: Coroutine[None, None, None], *, eager_start: bool = False) -> None:
+        task = asyncio.Task(work, loop=asyncio.get_running_loop(), eager_start=eager_start)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def _change_subscriptions(self, connection: RedisConnection) -> None:
-        """Execute consecutive SUBSCRIBE and related commands in one task.
+        """Execute consecutive SUBSCRIBE and related commands in one task, which starts immediately.
 
-        A task for each would take an iteration each, so that the client's other connections would overtake them.
+        If they waited for the next iteration, the client's later commands on other connections would overtake them.
         """
         steps = 0
         try:
@@ -397,14 +398,21 @@ class RedisServer:
             if session.queue.is_open:
                 session.queue.open(has_failed=True)
             reply, code = encode(CommandError(INTERNAL_ERROR), session.state.protocol), "INTERNAL_ERROR"
-        if result is not RESUBMITTED:
-            seconds = None if result is multi.QUEUED else time.perf_counter() - began_s
-            self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, seconds)
-        self._prepare_next(session)
-        is_last, session.command = session.command.is_last, RunningCommand()
-        session.release_if_closed()
-        connection.finish_command(reply, is_last)
-        release_in_slices(arguments)
+
+        def finish(output: bytes) -> None:
+            if result is not RESUBMITTED:
+                seconds = None if result is multi.QUEUED else time.perf_counter() - began_s
+                self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, seconds)
+            self._prepare_next(session)
+            is_last, session.command = session.command.is_last, RunningCommand()
+            session.release_if_closed()
+            connection.finish_command(output, is_last)
+            release_in_slices(arguments)
+
+        if session.subscriber.has_changed:
+            session.subscriber.confirm(self._clients.counts.share(), reply, finish, ends_command=True)
+        else:
+            finish(reply)
 
     def _on_report_changed(self) -> None:
         self._node.peers.broadcast_status_soon()

@@ -206,7 +206,7 @@ async def _subscribe(session: Session, names: Sequence[bytes], kind: Subscriptio
 async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Reply:
     """Make `count` changes to the subscriptions and confirm each. If they are many, send the confirmations in chunks.
 
-    No message may precede the confirmation of its subscription. `dispatch` shares the changes whose reply it sends.
+    No message may precede the confirmation of its subscription. The server shares the changes whose reply it sends.
     """
     if count <= SMALL_STEPS:
         return ReplySequence(changes)
@@ -215,10 +215,20 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
         if session.command.in_exec:
             held.append(EncodedReply(encode(chunk, session.state.protocol)))
         else:
-            shared = await session.subscriber.confirm(session.clients.counts.share(), chunk, ends_command=False)
-            session.connection.push(encode(shared, session.state.protocol))
+            await _send_chunk(session, encode(chunk, session.state.protocol))
         await pause()
     return ReplySequence(held) if held else NO_REPLY
+
+
+async def _send_chunk(session: Session, confirmations: bytes) -> None:
+    sent = asyncio.Event()
+
+    def send(output: bytes) -> None:
+        session.connection.push(output)
+        sent.set()
+
+    session.subscriber.confirm(session.clients.counts.share(), confirmations, send, ends_command=False)
+    await sent.wait()
 
 
 async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -4,12 +4,13 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
 
 from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES
 from fastkv.api.redis.messaging.pubsub_registry import PATTERN, PubSubRegistry
-from fastkv.api.redis.replies import NO_REPLY, EncodedReply, Push, Reply, ReplySequence, encode
+from fastkv.api.redis.replies import Push, Reply, encode
 from fastkv.wire.peer_requests import SubscriptionKind
 
 log = logging.getLogger(__name__)
@@ -24,6 +25,14 @@ SUBSCRIPTION_BYTES = 448
 def subscription_bytes(name: bytes, kind: SubscriptionKind) -> int:
     """Return the memory of a subscription on its client's node."""
     return len(name) + SUBSCRIPTION_BYTES + (ENTRY_BYTES if kind == PATTERN else 0)
+
+
+class _HeldReply(NamedTuple):
+    output: bytes
+    awaited: list[asyncio.Future[Any]]
+    send: Callable[[bytes], object]
+    may_pass_on: bool
+    """Whether the next command may send the output instead."""
 
 
 class Subscriber:
@@ -41,6 +50,7 @@ class Subscriber:
         """Whether the peers may not know of a change yet; see `confirm`."""
         self._unconfirmed: bytearray | None = None
         """The confirmations and later messages that wait while the peers learn of a change."""
+        self._held: _HeldReply | None = None
         self.served_s = 0
         """When the node last sent a message or kept the client waiting, for the idle timeout."""
         self._dropped = False
@@ -48,7 +58,8 @@ class Subscriber:
     @property
     def memory_bytes(self) -> int:
         """The memory of the subscriptions and of the waiting messages."""
-        return self.subscribed_bytes + self.notification_bytes + len(self._unconfirmed or b"")
+        held_bytes = len(self._unconfirmed or b"") + (len(self._held.output) if self._held else 0)
+        return self.subscribed_bytes + self.notification_bytes + held_bytes
 
     @property
     def count(self) -> int:
@@ -85,36 +96,38 @@ class Subscriber:
             if not self.count:
                 self._registry.remove_listener(self)
 
-    async def confirm(self, shared: asyncio.Future[list[None]], confirmation: Reply, *, ends_command: bool) -> Reply:
-        """Wait until the changed subscriptions have their start, and `shared` reports that the peers count them.
+    def confirm(
+        self, shared: asyncio.Future[list[None]], reply: bytes, send: Callable[[bytes], object], *, ends_command: bool
+    ) -> None:
+        """Hold a reply until the changed subscriptions have their start, and `shared` shows that the peers count them.
 
-        Return `confirmation`, followed by the messages that arrived meanwhile. The caller must send it immediately.
+        Then call `send` with the reply, followed by the messages that arrived meanwhile.
 
-        If the next command changes subscriptions too, leave the waiting and the output to it, and return NO_REPLY.
+        As soon as the next command changes subscriptions too, leave the output to it, and call `send` with none.
         Clients such as Celery do not wait for a confirmation, so a subscription must not take effect late.
         """
-        if self._unconfirmed:
-            confirmation = ReplySequence((EncodedReply(self._unconfirmed), confirmation))
-        messages = self._unconfirmed = bytearray()
-        woken = asyncio.Event()
+        output = b"".join((self._unconfirmed or b"", reply))
         awaited = [each for each in (shared, self._registry.starts_known) if each is not None and not each.done()]
-        for each in awaited:
-            each.add_done_callback(lambda _: woken.set())
-        self.connection.on_input = woken.set
-        try:
-            while not all(each.done() for each in awaited):
-                if ends_command and (self.connection.next_command or b"").lower() in SUBSCRIPTION_COMMANDS:
-                    output = encode(confirmation, self.connection.state.protocol)
-                    if len(output) < MAX_UNCONFIRMED_BYTES:
-                        messages[:0] = output
-                        return NO_REPLY
-                    ends_command = False
-                await woken.wait()
-                woken.clear()
-        finally:
-            self.connection.on_input = None
-        self.has_changed, self._unconfirmed = False, None
-        return ReplySequence((confirmation, EncodedReply(messages))) if messages else confirmation
+        self._unconfirmed = bytearray()
+        self._held = held = _HeldReply(output, awaited, send, ends_command and len(output) < MAX_UNCONFIRMED_BYTES)
+        self._release_reply()
+        if self._held is held:
+            self.connection.on_input = self._release_reply
+            for each in awaited:
+                each.add_done_callback(lambda _: self._release_reply())
+
+    def _release_reply(self) -> None:
+        """End the wait of `confirm` if its condition is met."""
+        held = self._held
+        if held is None:
+            return
+        is_confirmed = all(each.done() for each in held.awaited)
+        is_followed = held.may_pass_on and (self.connection.next_command or b"").lower() in SUBSCRIPTION_COMMANDS
+        if is_confirmed or is_followed:
+            output = b"".join((held.output, self._unconfirmed or b""))
+            self._held = self.connection.on_input = None
+            self.has_changed, self._unconfirmed = (False, None) if is_confirmed else (True, bytearray(output))
+            held.send(output if is_confirmed else b"")
 
     def unsubscribe_all(self) -> Iterator[None]:
         """Unsubscribe from all channels and patterns, yielding after each."""

@@ -1,11 +1,14 @@
 """A subscriber receives no message from before its subscription, however late its node applies or delivers that."""
 
+import re
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
 
-from tests.api.redis.served import Served
+from fastkv.chaos.local.polling import PATIENCE_S
+from tests.api.redis.served import Served, serving
 from tests.framework.cluster import running_cluster
 
 ROUNDS = 20
@@ -71,6 +74,51 @@ def test_a_client_need_not_wait_for_the_confirmation(nodes, on_leader: bool) -> 
         subscriber.send(f"SUBSCRIBE unconfirmed-{on_leader}-{number}")
         publisher.replies(script(f"unconfirmed-{on_leader}-{number}", "after"))
         assert subscriber.answers(2)[1][-1] == b"after"
+
+
+@pytest.mark.parametrize("earlier", ["none", "in the same read", "unconfirmed"])
+def test_a_subscription_precedes_the_next_command_of_another_connection(nodes, monkeypatch, earlier: str) -> None:
+    """Celery reads a result after it has sent SUBSCRIBE, and then waits for the message that follows the write."""
+    leader, channel = nodes[0], f"result-{earlier.replace(' ', '-')}"
+    subscriber, other = leader.connect("SUBSCRIBE previous"), leader.connect("PING")
+    counted = leader.node.loop.create_future()
+    monkeypatch.setattr(leader.server._clients.counts, "share", lambda: counted)
+    commands = ["UNSUBSCRIBE previous"] * (earlier != "none") + [f"SUBSCRIBE {channel}"]
+    count = len(commands)
+    if earlier == "unconfirmed":
+        leader.submit(subscriber, commands.pop(0))
+    with leader.node.paused():
+        subscriber.send(*commands)
+        other.send(f"PUBLISH {channel} done")
+    receivers = other.answers(1)
+    leader.node.call(lambda: counted.set_result([]))
+    assert receivers == [1]
+    assert subscriber.answers(count + 1)[-1] == [b"message", channel.encode(), b"done"]
+
+
+def test_invalid_input_after_a_subscription_gets_one_error(tmp_path) -> None:
+    """Without peers, a command can finish while its connection is still dispatching it."""
+    with serving(tmp_path) as served, socket.create_connection(("127.0.0.1", served.port), PATIENCE_S) as client:
+        client.sendall(b"UNSUBSCRIBE a\r\nPING\r\nSUBSCRIBE a\r\nUNSUBSCRIBE a\r\n*x\r\n")
+        with client.makefile("rb") as replies:
+            assert re.findall(rb"\w*subscribe|PONG|-ERR", replies.read()) == [
+                b"unsubscribe", b"PONG", b"subscribe", b"unsubscribe", b"-ERR",
+            ]  # fmt: skip
+
+
+def test_a_follower_asks_for_the_start_before_a_later_read(nodes, monkeypatch) -> None:
+    """Otherwise a script could write after the read, and its message would count as earlier than the subscription."""
+    follower = nodes[1]
+    subscriber, reader = follower.connect("SUBSCRIBE previous"), follower.connect("PING")
+    starts, waiting_reads = follower.server._clients.script_messages.starts, []
+    begin, ingress = starts.begin, follower.node.runtime.node.ingress
+    monkeypatch.setattr(starts, "begin", lambda: waiting_reads.append(ingress.reads_waiting) or begin())
+    with follower.node.paused():
+        subscriber.send("SUBSCRIBE result")
+        reader.send("GET result")
+    assert reader.answers(1) == [None]
+    assert subscriber.answers(1)[0][:2] == [b"subscribe", b"result"]
+    assert not any(waiting_reads)
 
 
 def test_a_notification_from_before_is_not_delivered(nodes) -> None:
