@@ -9,7 +9,7 @@ Shared by the commands:
 * `scope`: what each command covers if the cluster is sharded; `shard_choice`: selects and names one shard;
   `node_report`: prints a report about the nodes of each selected shard
 * `output`: exit statuses, errors, JSON, tables and progress bars; `item_format`: keys and values
-* `stages`: the progress of offline commands
+* `stages`: the progress of offline commands; `polling`: the loop of commands that wait
 * `hints`: the hint for each error code; `error_handling`: usage, file and output errors
 * `subprocesses`: child processes; `lock_runner`: runs a child process while a lock is held
 * `umask`: makes the files of every command private

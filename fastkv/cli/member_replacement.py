@@ -1,15 +1,13 @@
 """Replaces a member whose data is lost with a new one in the same place."""
 
-import time
 from typing import Any
 
 from fastkv.cli.node_identity import Identity, identify
+from fastkv.cli.polling import polls
 from fastkv.client import Client
 from fastkv.client.addresses import Address
 from fastkv.errors import ChangeRefused, FastKVError, OutcomeUnknown, Unavailable
 from fastkv.wire.members import MemberStatus
-
-RETRY_S = 0.2
 
 
 def replace_member(kv: Client, node_id: str, timeout_s: float) -> list[MemberStatus]:
@@ -51,16 +49,14 @@ def _require_no_data(member: MemberStatus, timeout_s: float) -> None:
 
 def _add(kv: Client, addition: dict[str, Any], timeout_s: float) -> list[MemberStatus]:
     """Retry while the leader is busy with a change of its own, which the removal may have made possible."""
-    deadline = time.monotonic() + timeout_s
-    while True:
+    for _ in polls(timeout_s):
         try:
             members: list[MemberStatus] = kv.admin(addition)["members"]
-        except (ChangeRefused, Unavailable):
-            if time.monotonic() >= deadline:
-                raise
-            time.sleep(RETRY_S)
+        except (ChangeRefused, Unavailable) as error:
+            refusal = error
         else:
             return members
+    raise refusal
 
 
 def _as_command(addition: dict[str, Any]) -> str:

@@ -7,7 +7,6 @@ that were restarted manually. It never stops a cluster that runs in the foregrou
 import json
 import os
 import subprocess
-import time
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -15,6 +14,7 @@ from pathlib import Path
 from fastkv.cli.local_cluster.plan import CannotStartError, ClusterPlan, node_environment
 from fastkv.cli.local_cluster.processes import ProcessHandle, ProcessRecord, running_nodes, stop_all, wait_any
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
+from fastkv.cli.polling import polls
 from fastkv.config import HostPort, parse_host_port
 from fastkv.errors import FastKVError
 
@@ -116,7 +116,6 @@ def wait_for_leader(plan: ClusterPlan, *, deadline_s: float) -> str | None:
     Raises CannotStartError as soon as too few nodes are left for a majority.
     """
     nodes = read_record(plan.data_dir)
-    deadline = time.monotonic() + deadline_s
     handles: dict[str, ProcessHandle] = {}
     exited: set[str] = set()
     for name, node in nodes.items():
@@ -125,7 +124,7 @@ def wait_for_leader(plan: ClusterPlan, *, deadline_s: float) -> str | None:
         except ProcessLookupError:
             exited.add(name)
     try:
-        while time.monotonic() < deadline:
+        for _ in polls(deadline_s, interval_s=0):       # the pause below ends early if a node exits
             if not plan.has_majorities(handles):
                 logs = ", ".join(str(log_path(plan.data_dir, name)) for name in sorted(exited))
                 raise CannotStartError(f"{', '.join(sorted(exited))} exited during startup; see {logs}")

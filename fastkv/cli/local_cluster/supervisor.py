@@ -12,6 +12,7 @@ from typing import Any
 from fastkv.cli.local_cluster.plan import ClusterPlan, node_environment
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
 from fastkv.cli.output import Exit
+from fastkv.cli.polling import async_polls
 from fastkv.server.signals import stop_signals
 from fastkv.support.nonblocking_stream import NonblockingStream
 
@@ -112,12 +113,10 @@ class Supervisor:
 
     async def _until_leader(self) -> str | None:
         """Wait for a leader and return it. Return None on timeout, on a stop request, or if too few nodes are left."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._deadline_s
-        while not self._stopping.is_set() and loop.time() < deadline:
+        async for _ in async_polls(self._deadline_s, interval_s=0):     # the pause below ends early on any activity
             self._activity.clear()
             alive = self._running()
-            if not self._plan.has_majorities(alive):
+            if self._stopping.is_set() or not self._plan.has_majorities(alive):
                 return None
             leader = await asyncio.to_thread(self._plan.find_leader, alive)
             if leader is not None:

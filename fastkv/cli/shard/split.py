@@ -1,12 +1,12 @@
 """The steps of a split, as the command line drives them."""
 
-import asyncio
 import time
 
+from fastkv.cli.polling import async_polls
 from fastkv.cli.shard.checks import check_joining, nodes_behind, require_kept
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.cli.shard.plan import is_serving
-from fastkv.cli.shard.waiting import POLL_S, NotYet, Report, Unconfirmed
+from fastkv.cli.shard.waiting import NotYet, Report, Unconfirmed
 from fastkv.errors import ChangeRefused, NotDone, WrongCluster
 from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, format_slots
 from fastkv.wire.shards import STANDBY, START_AGAIN, TAKEOVER, UNUSED, Description
@@ -136,12 +136,10 @@ class Finish:
             is_known = any(each.name == shard.name and each.slots & shard.slots for each in other.shards)
             return "" if is_known else f"does not know shard {shard.name!r} yet"
 
-        deadline = time.monotonic() + self._clusters.timeout_s
-        while True:
+        async for _ in async_polls(self._clusters.timeout_s):
             behind, silent = await nodes_behind(self._clusters, [shard, *record.others], describe_lag)
-            if not behind or time.monotonic() >= deadline:
+            if not behind:
                 break
-            await asyncio.sleep(POLL_S)
         self._warn(*behind, *(f"shard {name!r} is unreachable, and does not know {shard.name!r}" for name in silent))
 
 

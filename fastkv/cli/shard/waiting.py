@@ -1,9 +1,9 @@
 """Repeats a step of a shard command until the clusters are ready for it."""
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
+from fastkv.cli.polling import async_polls
 from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown
 
 Report = Callable[[str], None]
@@ -25,17 +25,15 @@ async def until_done[T](step: Callable[[], Awaitable[T]], wait_s: float, report:
 
     After `wait_s`, raise OutcomeUnknown if the step may yet take effect, and ChangeRefused otherwise.
     """
-    deadline, report_at = time.monotonic() + wait_s, time.monotonic() + 2
-    may_take_effect = False
-    while True:
+    report_at, may_take_effect = time.monotonic() + 2, False
+    async for _ in async_polls(wait_s):
         try:
             return await step()
         except (NotDone, OutcomeUnknown) as error:
             may_take_effect |= isinstance(error, OutcomeUnknown)
-            if time.monotonic() >= deadline:
-                text = f"timed out after {wait_s:g} s: {error}; see `fastkv shard status`, and repeat the command"
-                raise (OutcomeUnknown if may_take_effect else ChangeRefused)(text) from None
-            if time.monotonic() >= report_at:
-                report(f"waiting: {error}")
-                report_at = time.monotonic() + 5
-        await asyncio.sleep(POLL_S)
+            reason = str(error)
+        if time.monotonic() >= report_at:
+            report(f"waiting: {reason}")
+            report_at = time.monotonic() + 5
+    text = f"timed out after {wait_s:g} s: {reason}; see `fastkv shard status`, and repeat the command"
+    raise (OutcomeUnknown if may_take_effect else ChangeRefused)(text)

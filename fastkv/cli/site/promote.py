@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from fastkv.cli.node_identity import Identity, send_admin
+from fastkv.cli.polling import polls
 from fastkv.cli.site.survey import (
     Cluster,
     Report,
@@ -13,7 +14,6 @@ from fastkv.cli.site.survey import (
     log_end,
     most_advanced,
     names_of,
-    polls,
     site_of,
     sites_of,
     term_of,

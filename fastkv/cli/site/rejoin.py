@@ -13,6 +13,7 @@ import orjson
 
 from fastkv.cli.node_identity import Identity, is_current, send_admin
 from fastkv.cli.output import as_fields
+from fastkv.cli.polling import polls
 from fastkv.cli.site.losses import Losses, resp_client_of
 from fastkv.cli.site.status import find_conflict
 from fastkv.cli.site.survey import (
@@ -24,7 +25,6 @@ from fastkv.cli.site.survey import (
     log_end,
     most_advanced,
     names_of,
-    polls,
     site_of,
     sites_of,
 )

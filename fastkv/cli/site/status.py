@@ -4,7 +4,8 @@ from typing import Any, NamedTuple
 
 from fastkv.cli.node_identity import Identity
 from fastkv.cli.node_status import connect_timeout
-from fastkv.cli.site.survey import Cluster, epoch_of_node, has_leader, names_of, newest, polls, site_of, sites_of
+from fastkv.cli.polling import polls
+from fastkv.cli.site.survey import Cluster, epoch_of_node, has_leader, names_of, newest, site_of, sites_of
 from fastkv.errors import ChangeRefused, FastKVError, Unavailable
 
 

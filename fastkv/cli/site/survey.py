@@ -3,8 +3,7 @@
 Any status may be outdated. Only what `Cluster.confirm` returns is known to be true now.
 """
 
-import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
@@ -19,7 +18,6 @@ from fastkv.model.shard_map import Shard
 from fastkv.model.sites import DEFAULT_SITE, epoch_of
 from fastkv.wire.members import SiteNode, SiteStatus
 
-POLL_S = 0.05
 IF_EXITED = "A node that was removed, or belongs to a second cluster, exits; its log says how to save its data"
 
 
@@ -264,15 +262,6 @@ def _is_led_by(node: Identity, site: str) -> bool:
     if target is None or target["state"] != "active" or not is_serving(node):
         return False
     return node.status["leader"]["id"] in target["members"]
-
-
-def polls(seconds: float) -> Iterator[None]:
-    """Yield at least once, and then at short intervals for this long."""
-    deadline = time.monotonic() + seconds
-    yield
-    while time.monotonic() < deadline:
-        time.sleep(POLL_S)
-        yield
 
 
 Report = Callable[[str], object]

@@ -1,8 +1,9 @@
 """`fastkv site switch`: a change of the voters, which loses nothing."""
 
 from fastkv.cli.node_identity import send_admin
+from fastkv.cli.polling import polls
 from fastkv.cli.site.status import find_status
-from fastkv.cli.site.survey import Cluster, Report, newest, polls, sites_of
+from fastkv.cli.site.survey import Cluster, Report, newest, sites_of
 from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown, Unavailable
 
 MAX_LAG_S = 1.0
