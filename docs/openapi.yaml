@@ -643,7 +643,6 @@ paths:
           description: The first revision to report; by default, only new changes
           schema: {$ref: "#/components/schemas/Revision"}
         - {name: prev, in: query, description: Include the previous record in each change, schema: {type: boolean}}
-        - {name: former, in: query, description: An alias of prev, schema: {type: boolean}}
         - {name: keys_only, in: query, description: Omit values, schema: {type: boolean}}
         - name: Last-Event-ID
           in: header

@@ -17,7 +17,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "version": set(),
     "compiled": set(),
     "model": {"_core", "support", "version"},
-    "_core": {"model", "rdb"},
+    "_core": {"model", "rdb", "version"},
     "codec": {"_core", "support"},
     "errors": {"codec"},
     "config": {"errors", "model", "rdb", "support", "version"},

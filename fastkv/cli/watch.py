@@ -26,7 +26,7 @@ from fastkv.client import Change, ClientClosed
 @click.option("--prefix", metavar="PREFIX", help='Watch all keys with PREFIX instead of KEY; "" matches every key.')
 @click.option("--from", "first", type=click.IntRange(min=1, max=(1 << 64) - 1), metavar="REVISION",
               help="Start at this revision, which must still be in the history. [default: now]")  # fmt: skip
-@click.option("--prev", "--former", "prev", is_flag=True, help="Also print the previous value of each changed key.")
+@click.option("--prev", is_flag=True, help="Also print the previous value of each changed key.")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @data_options
 @shard_scope(Scope.KEY)

@@ -695,7 +695,6 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         prefix: Text | None = None,
         after: int | None = None,
         prev: bool = False,
-        former: bool = False,
     ) -> Watch:
         """Watch a key, the keys with a prefix or, by default, all keys.
 
@@ -706,7 +705,6 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             prefix: Watch the keys with this prefix.
             after: Deliver the changes after this revision. By default, the watch starts at the current revision.
             prev: Include the previous item in each change, as `Change.prev`.
-            former: An alias of `prev`.
 
         Returns:
             An asynchronous iterator of changes, which is also an asynchronous context manager.
@@ -721,10 +719,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
                 async for change in changes:
                     print(change.kind, change.key, change.text)
         """
-        return Watch(ChangeFeed(self._router, watch_request(key, prefix, after, prev or former)), self._feeds)
+        return Watch(ChangeFeed(self._router, watch_request(key, prefix, after, prev)), self._feeds)
 
     def resume_inherited(self, watch: Watch) -> Watch:
         """Return a copy of a watch inherited from the parent process that resumes on this client. Internal."""
         return Watch(watch.feed.copy(self._router), self._feeds)
-
-    go_on_with = resume_inherited       # the name in 0.2

@@ -103,13 +103,8 @@ class Change:
     """The revision of the change. All changes of one transaction share a revision."""
     item: Item
     """The key after the change. It has no value if the key was deleted."""
-    former: Item | None = None
-    """An alias of `prev`."""
-
-    @property
-    def prev(self) -> Item | None:
-        """The key before the change; None if it did not exist or the watch was created without `prev=True`."""
-        return self.former
+    prev: Item | None = None
+    """The key before the change; None if it did not exist or the watch was created without `prev=True`."""
 
     @property
     def value(self) -> bytes | None:

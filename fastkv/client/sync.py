@@ -294,7 +294,6 @@ class Client(BlockingRecipesMixin):
         prefix: Text | None = None,
         after: int | None = None,
         prev: bool = False,
-        former: bool = False,
     ) -> SyncWatch:
         """Return an iterator over the changes to a key, a prefix or all keys. See `AsyncClient.watch`.
 
@@ -303,7 +302,7 @@ class Client(BlockingRecipesMixin):
                 for change in changes:
                     print(change.kind, change.key, change.text)
         """
-        watch = SyncWatch(self._call, self._client.watch(key, prefix=prefix, after=after, prev=prev or former))
+        watch = SyncWatch(self._call, self._client.watch(key, prefix=prefix, after=after, prev=prev))
         self._watches.add(watch)
         return watch
 

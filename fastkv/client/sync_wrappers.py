@@ -127,15 +127,6 @@ class SyncWatch:
         """Replace the inherited watch with the child's own copy after a fork. Called by the client."""
         self._watch = resume(self._watch)
 
-    def go_on(
-        self, take_over: Callable[[Watch], Watch] | None = None, *, resume: Callable[[Watch], Watch] | None = None
-    ) -> None:
-        """Call `resume_after_fork` by its name in 0.2. The argument was named `take_over` then, and `resume` in 0.3."""
-        given = [each for each in (take_over, resume) if each is not None]
-        if len(given) != 1:
-            raise TypeError("go_on() requires either take_over or resume")
-        self.resume_after_fork(given[0])
-
     def close(self) -> None:
         """Stop the watch and end the iteration in any waiting thread. Does nothing if the client is closed.
 

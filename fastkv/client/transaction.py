@@ -78,8 +78,6 @@ class Deferred[T]:
         self._results = [self._read(result)]
         return self._results[0]
 
-    settle = set_result     # the name in 0.2
-
     def __await__(self) -> Generator[None, None, NoReturn]:
         raise TypeError("a transaction step cannot be awaited: all steps run together at the end of the block")
 

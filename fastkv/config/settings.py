@@ -18,7 +18,7 @@ from fastkv.config.fields import OFF, integer, optional_path, setting
 from fastkv.config.parsers import Rule, clean_text, read_host, read_verbatim
 from fastkv.rdb.target import normalize_target
 from fastkv.support.lookalikes import find_lookalike
-from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, REDIS_VERSION
+from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -246,15 +246,6 @@ class ServerSettings:
             "The default consistency for Redis clients. [Lease reads](redis.md#lease-reads) rely on clocks, and "
             "[stale reads](redis.md#stale-reads) may miss writes.",
             choices=("linearizable", "lease", "stale"),
-        ),
-    )
-    redis_version: str = setting(
-        REDIS_VERSION,
-        Rule(
-            str,
-            "The Redis version that the node reports. It changes no command.",
-            choices=(REDIS_VERSION, "7.0.15"),
-            aliases={"7.4": REDIS_VERSION, "7.0": "7.0.15"},
         ),
     )
     redis_rdb_target: str = setting(

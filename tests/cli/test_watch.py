@@ -26,7 +26,7 @@ def changed(endpoints: str, key: str) -> int:
 def test_a_line_a_change_until_ctrl_c(one_node: str, fastkv_cli: Fastkv) -> None:
     first = changed(one_node, "lines:a")
     watching = ("watch", "--prefix", "lines:", "--from", str(first), "--endpoints", one_node)
-    watches = [fastkv_cli.start(*watching, *options) for options in ((), ("--prev",), ("--former",))]
+    watches = [fastkv_cli.start(*watching, *options) for options in ((), ("--prev",))]
     for watch in watches:
         watch.wait_for("delete")
     with connect(one_node) as kv:
@@ -38,7 +38,7 @@ def test_a_line_a_change_until_ctrl_c(one_node: str, fastkv_cli: Fastkv) -> None
     plain = [f"{first}\tput\tlines:a\tone\\ttwo", f"{first + 1}\tput\tlines:a\t\\xff", f"{first + 2}\tdelete\tlines:a"]
     assert watches[0].lines == [*plain, f"{last}\tput\tlines:b\tnow"]
     previous = [f"{plain[0]}\t", f"{plain[1]}\tone\\ttwo", f"{plain[2]}\t\t\\xff", f"{last}\tput\tlines:b\tnow\t"]
-    assert watches[1].lines == watches[2].lines == previous
+    assert watches[1].lines == previous
 
 
 def test_a_document_a_change_until_sigterm(one_node: str, fastkv_cli: Fastkv) -> None:

@@ -1,16 +1,15 @@
-"""Watches with previous values, against a real node: `prev` and its alias `former`."""
+"""Watches with previous values, against a real node."""
 
 import pytest
 
 import fastkv
 
-CASES = [({}, None), ({"prev": True}, "old"), ({"former": True}, "old")]
+CASES = [({}, None), ({"prev": True}, "old")]
 
 
 def check(created: fastkv.Change, deleted: fastkv.Change, previous: str | None) -> None:
     assert created.prev is None
     assert (deleted.prev and deleted.prev.text) == previous
-    assert deleted.former is deleted.prev
 
 
 @pytest.mark.parametrize(("options", "previous"), CASES)

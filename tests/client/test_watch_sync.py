@@ -30,15 +30,6 @@ def test_changes_come_by_the_page_and_in_order(node: Relay) -> None:
     later.close()
 
 
-@pytest.mark.parametrize("name", ["take_over", "resume"])
-def test_go_on_accepts_the_parameter_names_of_earlier_releases(node: Relay, name: str) -> None:
-    passed: list[fastkv.Watch] = []
-    with fastkv.connect(node.address) as kv, kv.watch(prefix="k") as changes:
-        changes.go_on(**{name: lambda watch: passed.append(watch) or watch})
-        kv.put("k", "v")
-        assert (len(passed), next(changes).text) == (1, "v")
-
-
 def test_each_change_goes_to_one_of_several_threads(node: Relay) -> None:
     with fastkv.connect(node.address) as kv, ThreadPoolExecutor(4) as pool:
         with kv.watch() as changes:

@@ -37,7 +37,7 @@ ALLOWED_ANSWERS = {
     "negative_data_rejection": {"expected-statuses": ["400", "404", "405", "409", "412", "413", "415"]},
 }
 
-YES_OR_NO = ("append", "former", "keys_only", "prev", "replace_type", "reverse")
+YES_OR_NO = ("append", "keys_only", "prev", "replace_type", "reverse")
 ADDRESS = re.compile(yaml.safe_load(DOCUMENT.read_text())["components"]["schemas"]["HostPort"]["pattern"])
 
 schema = schemathesis.openapi.from_path(

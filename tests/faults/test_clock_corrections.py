@@ -133,7 +133,7 @@ def check_binary_and_http(node):
         with kv.watch("item", after=before, prev=True) as history, kv.watch("item", prev=True) as live:
             items = [kv.get_and_set("item", "2", ttl=TTL_S)]
             for event in next(history), next(live):
-                items += [event.item, event.former]
+                items += [event.item, event.prev]
         items += [kv.get("item"), kv.get("item", consistency="stale"), kv.get("item", revision=before)]
         items += kv.scan(prefix="item")
         for writes in False, True:

@@ -39,7 +39,7 @@ from fastkv.wire.transaction_json import range_within
 
 log = logging.getLogger(__name__)
 
-WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "former", "keys_only", "db")
+WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "keys_only", "db")
 UNBUFFERED = b"X-Accel-Buffering: no\r\n"
 """Disables response buffering in proxies such as nginx."""
 LARGE_EVENTS_BYTES = 384 << 10
@@ -53,7 +53,7 @@ def watch(context: Context, request: Request) -> None:
     if params.has("key") and any(params.has(name) for name in ("prefix", "start", "end")):
         invalid("'key' cannot be combined with 'prefix', 'start' or 'end'")
     key = params.text("key")
-    with_prev = params.boolean("prev") | params.boolean("former")     # aliases; `|` validates both
+    with_prev = params.boolean("prev")
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
     after, db = _start_revision(params, request), params.db(context.limits.databases)
     wanted = Watch(key or start, None if key else end, after, with_prev, db=db)

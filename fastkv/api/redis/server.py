@@ -13,7 +13,6 @@ from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv._core.redis.connection.client_state import FastPath
 from fastkv._core.redis.connection.redis_connection import RedisConnection
-from fastkv._core.redis.lua.interpreter import set_redis_version
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
@@ -88,7 +87,6 @@ class RedisServer:
         backups: BackupServer | None = None,
     ) -> None:
         set_dump_target(parse_target(config.server.redis_rdb_target))
-        set_redis_version(config.server.redis_version)
         set_max_steps(config.limits.pattern_steps)
         self._config = config
         self.receive_budget = ReceiveBudget.of(config.limits)

@@ -30,7 +30,7 @@ from fastkv.import_export.formats.detect_format import UNSUPPORTED_SUFFIXES
 from fastkv.import_export.records import LIBRARY_TYPE, from_base64
 from fastkv.import_export.redis.rdb_download import download_rdb
 from fastkv.import_export.redis.resp_client import RespClient
-from fastkv.rdb.target import VALKEY, normalize_target
+from fastkv.rdb.target import normalize_target
 from fastkv.wire.resp import ReplyError
 
 REPORT_EVERY = 1000
@@ -63,7 +63,6 @@ def _parse_target(context: click.Context, parameter: click.Parameter, text: str 
 @click.option("--target", metavar="SERVER-VERSION", callback=_parse_target,
               help="With --format rdb: the server that will load the file, such as redis-7.2 or valkey:9.1.0. "
                    "Default: the node's server.redis_rdb_target.")  # fmt: skip
-@click.option("--valkey", "for_valkey", is_flag=True, help=f"The same as --target {VALKEY}.")
 @click.option("--allow-partial", "allows_partial", is_flag=True,
               help="Exit with status 0 even if something is left out, or changes during the export.")  # fmt: skip
 @consistency_option
@@ -76,7 +75,6 @@ def export(
     kind: str | None,
     raw: bool,
     target: str | None,
-    for_valkey: bool,
     allows_partial: bool,
     consistency: ConsistencyName,
     endpoints: str,
@@ -127,14 +125,12 @@ def export(
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
-    if (for_valkey or target) and kind != "rdb":
-        raise click.UsageError(f"{'--target' if target else '--valkey'} requires --format rdb")
-    if for_valkey and target:
-        raise click.UsageError("--valkey cannot be combined with --target; remove --valkey")
+    if target and kind != "rdb":
+        raise click.UsageError("--target requires --format rdb")
     if kind == "rdb":
         if is_partial:
             raise click.UsageError(RDB_HAS_ALL_KEYS)
-        _export_rdb(file, endpoints, timeout_s, target=str(VALKEY) if for_valkey else target, as_json=as_json)
+        _export_rdb(file, endpoints, timeout_s, target=target, as_json=as_json)
         return
     count = left_out = changed = 0
     warnings: list[str] = []

@@ -73,7 +73,6 @@ class NodeReporter:
             "server.redis_cluster_port": "set" if config.server.redis_cluster_port else OFF,
             "server.redis_pop_recovery": config.server.redis_pop_recovery,
             "server.redis_reads": config.server.redis_reads,
-            "server.redis_version": config.server.redis_version,
             "raft.reads": config.raft.reads,
             "storage.engine": config.storage.engine,
             "backup.archive_dir": OFF if config.backup.archive_dir == OFF else "set",

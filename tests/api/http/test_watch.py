@@ -75,8 +75,8 @@ def test_events_have_the_revision_as_their_id(api: HttpApi) -> None:
 
 def test_a_part_of_a_range_without_values(api: HttpApi) -> None:
     with (
-        watching(api, "prefix=part/&start=part/b&end=part/d&keys_only=true&former=true", NDJSON) as keys,
-        watching(api, "prefix=part/&start=part/b&end=part/d&former=true", NDJSON) as values,
+        watching(api, "prefix=part/&start=part/b&end=part/d&keys_only=true&prev=true", NDJSON) as keys,
+        watching(api, "prefix=part/&start=part/b&end=part/d&prev=true", NDJSON) as values,
     ):
         assert keys.line() == values.line()
         for key in "abcd":
@@ -113,11 +113,10 @@ def test_all_changes_of_a_revision_belong_together(api: HttpApi) -> None:
         assert [lines.line().get("more") for _ in put] == [True, True, None]
 
 
-@pytest.mark.parametrize("parameter", ["prev", "former"])
-def test_previous_values_and_one_key(api: HttpApi, parameter: str) -> None:
-    key = f"one-{parameter}"
+def test_previous_values_and_one_key(api: HttpApi) -> None:
+    key = "one-prev"
     api.request("PUT", f"/kv/{key}", b"a")
-    with watching(api, f"key={key}&{parameter}=true", NDJSON) as listener:
+    with watching(api, f"key={key}&prev=true", NDJSON) as listener:
         before = listener.line()["revision"]
         api.request("PUT", f"/kv/{key}2", b"v")
         api.request("DELETE", f"/kv/{key}")
@@ -207,6 +206,7 @@ def test_a_watch_that_cannot_start(api: HttpApi) -> None:
     ("query", "headers"),
     [
         ("key=a&prefix=b", {}),
+        ("former=true", {}),
         ("form=1", {}),
         ("from=x", {}),
         ("", {"Last-Event-ID": "x"}),

@@ -1,6 +1,4 @@
 from typing import final
 
-def set_redis_version(text: str) -> None: ...
-
 @final
 class Interpreter: ...

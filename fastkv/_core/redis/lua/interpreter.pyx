@@ -34,6 +34,7 @@ from functools import partial
 
 from fastkv._core.redis.errors import ReplyError, over_limit
 from fastkv._core.redis.lua.library_loader import LOADER
+from fastkv.version import REDIS_VERSION
 
 log = logging.getLogger(__name__)
 
@@ -54,11 +55,7 @@ cdef frozenset CONNECTION_COMMANDS = frozenset(b"""
     unwatch wait waitaof""".split())
 cdef tuple SERVER_COMMANDS = (b"info", b"pubsub")      # those of them that the node executes for a script
 cdef int[3] version
-
-
-def set_redis_version(str text not None):
-    """Set `redis.REDIS_VERSION`, such as 7.4.7, for the interpreters that this process creates from now on."""
-    version[0], version[1], version[2] = map(int, text.split("."))
+version[0], version[1], version[2] = map(int, REDIS_VERSION.split("."))
 
 
 # -- Python work; nothing here may raise a Lua error -------------------------------------------------------------------

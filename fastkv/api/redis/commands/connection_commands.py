@@ -15,6 +15,7 @@ from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED
 from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.support.redaction import HIDDEN
+from fastkv.version import REDIS_VERSION
 from fastkv.wire.credentials import encode_plain
 
 NAME_CHARACTERS = bytes(range(0x21, 0x7F))
@@ -103,7 +104,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.state.protocol = protocol
     return {
         b"server": b"redis",
-        b"version": session.service.config.server.redis_version.encode(),
+        b"version": REDIS_VERSION.encode(),
         b"proto": protocol,
         b"id": session.id,
         b"mode": session.info.server_mode.encode(),

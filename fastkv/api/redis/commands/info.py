@@ -20,7 +20,7 @@ from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.service.maintenance import describe_quotas
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import REDIS_ROWS
-from fastkv.version import __version__
+from fastkv.version import REDIS_VERSION, __version__
 
 Fields = Mapping[str, object]
 
@@ -47,7 +47,7 @@ def _server(viewer: Viewer) -> Fields:
     uptime_s = int(time.monotonic() - viewer.clients.started_at)
     system, slots = os.uname(), viewer.service.shards.local.slots
     return {
-        "redis_version": viewer.service.config.server.redis_version,
+        "redis_version": REDIS_VERSION,
         "redis_mode": viewer.info.server_mode,
         "fastkv_version": __version__,
         "fastkv_node": viewer.service.config.node_id,

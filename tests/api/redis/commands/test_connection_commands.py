@@ -86,9 +86,8 @@ def test_hello_changes_the_protocol_and_identifies_the_server(conn: Client) -> N
     assert conn.raw("client getname") == b"$-1\r\n"
 
 
-@pytest.mark.parametrize(("setting", "text", "number"), [("7.0", b"7.0.15", 0x07000F), (None, b"7.4.7", 0x070407)])
-def test_the_same_version_is_reported_everywhere(serve, setting, text, number):
-    client = serve(server={"redis_version": setting} if setting else {}).connect()
+def test_the_same_version_is_reported_everywhere(serve):
+    client, text, number = serve().connect(), b"7.4.7", 0x070407
     assert b"redis_version:%b\r" % text in client("INFO server")
     assert client("HELLO")[3] == text
     assert client("EVAL return{redis.REDIS_VERSION,redis.REDIS_VERSION_NUM} 0") == [text, number]

@@ -65,7 +65,7 @@ def test_copying_in_and_out(node, call, program, tmp_path):
     call("HPERSIST", "small", "FIELDS", 2, 0, 2)
     call("HEXPIRE", "visitor", 1000, "FIELDS", 1, "visits")
     assert "2 replaced" in finish(node.endpoint, str(tmp_path / "keys.jsonl"), "--replace")[1]
-    options = ["--valkey"] * (program == VALKEY_9)
+    options = ["--target=valkey-9.1"] * (program == VALKEY_9)
     assert ("Redis 7.4" in export("dump.rdb", *options)) == (not options)
     with running_redis("--dir", str(tmp_path), program=program) as back:
         check(back.call)
