@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 import fastkv
+from fastkv.client.router import Route
 from tests.framework.clients import PASSWORD, binary_client, binary_options
 from tests.framework.cluster import eventually
 from tests.framework.security import add_user
@@ -103,6 +104,19 @@ def test_users_are_the_same_on_all_shards(shards):
     (last,) = shards.clusters[2]
     shards.run("user", "remove", "app", "--endpoints", last.endpoint)
     eventually(lambda: last.request("GET", "/kv/app:{a}", None, {"Authorization": "Bearer app.secret"})[0] == 401)
+
+
+def test_an_export_has_all_shards_although_its_node_has_just_restarted(shards, tmp_path, monkeypatch):
+    """Such a node may not have applied its shard record until it has served a linearizable read."""
+    status, describe, reads = fastkv.AsyncClient.status, Route.describe, []
+
+    async def outdated_status(self, **options):
+        return {name: value for name, value in (await status(self, **options)).items() if reads or name != "shards"}
+
+    monkeypatch.setattr(fastkv.AsyncClient, "status", outdated_status)
+    monkeypatch.setattr(Route, "describe", lambda *arguments: reads.append(arguments) or describe(*arguments))
+    shards.run("export", "--format", "rdb", tmp_path / "dump.rdb")
+    assert sorted(file.name for file in tmp_path.glob("dump*")) == ["dump-a.rdb", "dump-b.rdb", "dump-c.rdb"]
 
 
 @pytest.mark.long

@@ -136,9 +136,10 @@ def export(
     warnings: list[str] = []
     omissions: list[str] = []
     libraries: dict[str, bytes] = {}
+    stale = consistency == "stale"
     with (
         exit_on_error(as_json=as_json),
-        contextlib.closing(each_shard(endpoints, timeout_s, argument_bytes(prefix))) as sources,
+        contextlib.closing(each_shard(endpoints, timeout_s, argument_bytes(prefix), stale=stale)) as sources,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
@@ -147,7 +148,7 @@ def export(
             nonlocal count, left_out, changed
             scan = DatabaseScan(kv, argument_bytes(prefix), consistency, selected_db())
             scan.warnings, scan.omissions, expiries = warnings, omissions, _Expiries(kv)
-            keys = CollectionExport(resp, stale=consistency == "stale").complete(scan)
+            keys = CollectionExport(resp, stale=stale).complete(scan)
             if kind == "csv":
                 keys = (Found(db, item, failure=NOT_IN_CSV if item.type != "string" else "") for db, item in scan)
             for found in keys:
@@ -269,7 +270,7 @@ def _resolve_single_argument(
     file = Path(argument)
     if argument.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(file) and os.path.isdir(file.parent):
         prefix = argument_bytes(argument)
-        sources = each_shard(endpoints, timeout_s, prefix)
+        sources = each_shard(endpoints, timeout_s, prefix, stale=consistency == "stale")
         found = [each for kv, _ in sources for each in DatabaseScan(kv, prefix, consistency, selected_db(), limit=1)]
         if not found:
             click.echo(f"exporting all keys to the file {argument!r}", err=True)

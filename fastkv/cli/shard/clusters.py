@@ -149,9 +149,14 @@ class Clusters:
             raise ChangeRefused(f"pass --shard with the name of one shard: {names}")
         return await self.describe(chosen[0])
 
-    async def current_shards(self, endpoints: str) -> list[Shard]:
-        """Return the shards as they describe themselves; none if the cluster is not sharded."""
+    async def current_shards(self, endpoints: str, *, stale: bool = False) -> list[Shard]:
+        """Return the shards as they describe themselves; none if the cluster is not sharded.
+
+        With `stale`, a cluster that is not sharded needs no leader.
+        """
         async with self.connect(endpoints, timeout=self.timeout_s) as kv:
+            if not stale:       # a restarted node may not have applied its shard record yet
+                await kv._router.seed.describe(None)
             if not (await kv.status()).get("shards"):
                 return []
             shards = [each.cluster for each in await kv._router.on_all(None, lambda route: route.describe(None))]
