@@ -16,7 +16,7 @@ _BY_DIRECTORY = {
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",
     "model": "capabilities raft_log_types sites",
-    "node": "components dispatch interfaces maintenance node peers ready_handler",
+    "node": "components dispatch interfaces maintenance node peers ready_handler state",
     "node/clocks": "cluster_time idle outages peer_clocks ticks",
     "node/cluster": "eligibility gossip hash_check members",
     "node/redis": "command_leader command_path pending_batch",

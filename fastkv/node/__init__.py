@@ -6,7 +6,8 @@
 * `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
 * `ready_handler` and `replication/` execute Raft's work, `cluster/` follows the members, and `clocks/` keeps
   the time.
-* `status` reports the node's state as plain values, and `readiness` decides whether it keeps up with the cluster.
+* `state` is what the layers above may ask a node, and `status` reports all of it as plain values. `readiness` decides
+  whether the node keeps up with the cluster.
 * `upgrade` has what runs only in a cluster with an older protocol version.
 * `interfaces` defines what a node needs from its environment.
 
@@ -15,6 +16,7 @@ The server runs a node on uvloop and real disks. The simulator runs the same cod
 
 from fastkv.node.interfaces import Addresses, Host, NodeParameters, PeerStatus, Transport
 from fastkv.node.node import Node
+from fastkv.node.state import NodeState
 from fastkv.node.status import NodeStatus
 
-__all__ = ["Addresses", "Host", "Node", "NodeParameters", "NodeStatus", "PeerStatus", "Transport"]
+__all__ = ["Addresses", "Host", "Node", "NodeParameters", "NodeState", "NodeStatus", "PeerStatus", "Transport"]

@@ -8,18 +8,13 @@ A Raft message that arrives alone has nothing to be batched with, so it takes a 
 (docs/adr/0102).
 """
 
-import sys
 from collections.abc import Callable
 from typing import Final
 
 from fastkv._core.codes import Status
-from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.connection.command_ingress import Pending
-from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import Store
-from fastkv.model.capabilities import Capabilities
-from fastkv.model.raft_log_types import Segment
 from fastkv.node.cluster.admin import AdminCallback, Request
 from fastkv.node.components import Components
 from fastkv.node.interfaces import Host, NodeParameters
@@ -27,9 +22,8 @@ from fastkv.node.maintenance import Maintenance
 from fastkv.node.peers import Peers
 from fastkv.node.ready_handler import ReadyHandler
 from fastkv.node.replication.lazy_apply import LazyApply
-from fastkv.node.replication.log_inspect import read_page
-from fastkv.node.status import NodeStatus, build_status, measure_lags
-from fastkv.raft import Leadership, Member, Message, Raft
+from fastkv.node.state import NodeState
+from fastkv.raft import Leadership, Message, Raft
 from fastkv.raft.messages import BUSY
 from fastkv.storage.interfaces import LogStore
 
@@ -43,13 +37,14 @@ _COMMANDS: Final = int(Pending.PENDING_COMMANDS)
 _WAKE_REQUEST: Final = int(Pending.PENDING_BACKGROUND)
 
 
-class Node:
+class Node(NodeState):
     """One member of the cluster. Its host reports events, and calls `run_iteration` when the node asks for that."""
 
     def __init__(
         self, parameters: NodeParameters, raft: Raft, machine: StateMachine, store: Store, log: LogStore, host: Host
     ) -> None:
         parts = Components(parameters, raft, machine, store, log, host)
+        super().__init__(parts)
         self.parts = parts
         self.raft = raft
         self.machine = machine
@@ -62,9 +57,10 @@ class Node:
         self._find_pending: Callable[[], int] = parts.commands.ingress.pending      # saves a lookup by name
         self._checks_every_event = host.checks_every_event
 
-        # The components that the layers above may use.
+        # The components that the wiring of the layers above may pass on.
         self.ingress = parts.ingress
         self.outbox = parts.outbox
+        self.reads = parts.reads
         self.commands = parts.commands
         self.pop_recovery = parts.pop_recovery
         self.watches = parts.watches
@@ -75,11 +71,6 @@ class Node:
         self.disk_budget = parts.disk_budget
         self.idle = parts.idle
         self.sites = parts.sites
-
-    @property
-    def capabilities(self) -> Capabilities:
-        """What the cluster's committed protocol version can do; nothing until this node knows that version."""
-        return self.machine.capabilities
 
     # -- scheduling ----------------------------------------------------------------------------------------------------
 
@@ -340,18 +331,6 @@ class Node:
 
     # -- for the layers above ------------------------------------------------------------------------------------------
 
-    def confirm(self, serve: Callable[[], None], fail: Callable[[int], None]) -> None:
-        """Call `serve` after a read round, or `fail` with a status. `serve` must not read keys."""
-        self.parts.reads.confirm(serve, fail)
-
-    def fetch_commit_index(self, done: Callable[[int], None]) -> Callable[[], None]:
-        """Pass the leader's commit index to `done`; see `ReadPath.fetch_index`."""
-        return self.parts.reads.fetch_index(done)
-
-    def commit_index_bound(self) -> int:
-        """Return an upper bound of the commit index, as far as this node knows. Only a leader knows one."""
-        return sys.maxsize if self.raft.leader_state is None else self.raft.commit_index
-
     def add_admin_handler(self, name: str, handler: Callable[[Request, AdminCallback], object]) -> None:
         """Let `handler` execute the admin requests of this name on the leader."""
         self.parts.admin.handlers[name] = handler
@@ -368,68 +347,7 @@ class Node:
         """Mark the store as corrupt, and serve nothing more."""
         self.parts.mark_corrupt(reason)
 
-    def status(self) -> NodeStatus:
-        """Build the node's status. It is meant for operators and monitoring, and too costly for each request."""
-        return build_status(self.parts)
-
-    def lags(self) -> dict[str, int]:
-        """Return the number of committed entries that each member lacks, if this node leads."""
-        return measure_lags(self.raft)
-
-    def member(self, node_id: str) -> Member | None:
-        """Return the member with this ID in the current membership, or None."""
-        return self.raft.membership.get(node_id)
-
-    def entries(self, first: int, limit_bytes: int, limit: int) -> list[Segment]:
-        """Return log entries from index `first` on."""
-        return read_page(self.raft.log, first, limit_bytes, limit)
-
     @property
     def leadership(self) -> Leadership:
         """As of the last iteration. Each change creates a new object, so an identity check detects it."""
         return self._readies.leadership
-
-    @property
-    def leader(self) -> str:
-        """The ID of the known leader; empty if there is none."""
-        return self.raft.leader
-
-    @property
-    def commit_index(self) -> int:
-        """The highest index known to be committed."""
-        return self.raft.commit_index
-
-    @property
-    def applied_index(self) -> int:
-        """The index of the last entry that is visible in the state machine."""
-        return self.machine.applied_index
-
-    @property
-    def state_hash(self) -> int:
-        """The hash of the applied state. `status` omits it, because it must first digest any edited long strings."""
-        return self.machine.state_hash
-
-    @property
-    def leases(self) -> Leases:
-        """Leases and key deadlines at the applied index."""
-        return self.machine.table.leases
-
-    @property
-    def request_limits(self) -> RequestLimits:
-        """The limits on one request: the cluster's, or this node's until it has agreed on any."""
-        return self.machine.limits
-
-    @property
-    def alarm(self) -> str:
-        """Why this node serves nothing, such as diverged or corrupt state; empty if it is healthy."""
-        return self.parts.hash_checker.alarm
-
-    @property
-    def disk_full(self) -> bool:
-        """Whether this node's disk has no room for more data."""
-        return self.parts.admission.disk_full
-
-    @property
-    def delayed_s(self) -> float:
-        """For how long requests have had to wait for long ones. That time does not count towards a timeout."""
-        return self.parts.long_work.delayed_ns / 1e9

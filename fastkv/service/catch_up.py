@@ -35,13 +35,13 @@ class CatchUp:
             if has_given_up:
                 self._overdue -= 1
             elif status == Status.OVERLOADED and not node.ingress.refuse_reads:
-                node.confirm(finish, finish)        # a change of permissions rejects the reads in flight
+                node.reads.confirm(finish, finish)        # a change of permissions rejects the reads in flight
             else:
                 timer.cancel()
                 done()
 
         timer = asyncio.get_running_loop().call_later(self._patience_s, give_up)
-        node.confirm(finish, finish)
+        node.reads.confirm(finish, finish)
 
     async def wait(self) -> None:
         """Return when `then` would call back."""

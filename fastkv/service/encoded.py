@@ -208,7 +208,7 @@ class EncodedService:
         if refusal := self._node.ingress.refuse_reads:
             deliver(refusal, 0, 0, status_message(refusal))
         else:
-            self._node.confirm(
+            self._node.reads.confirm(
                 lambda: deliver(Status.OK, 0, 0, b""), lambda status: deliver(status, 0, 0, status_message(status))
             )
 

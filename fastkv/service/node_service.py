@@ -312,7 +312,7 @@ class NodeService:
 
     @property
     def state_hash(self) -> int:
-        """See `Node.state_hash`."""
+        """See `NodeState.state_hash`."""
         return self._node.state_hash
 
     def status(self) -> NodeStatus:

@@ -29,7 +29,7 @@ class RedisCommands:
         self._sink_of = sink_of
         self.activity = node.commands.engine.activity
         self.follow_changes = node.commands.follow_changes
-        self.fetch_commit_index, self.commit_index_bound = node.fetch_commit_index, node.commit_index_bound
+        self.fetch_commit_index, self.commit_index_bound = node.reads.fetch_index, node.commit_index_bound
         self.stats = node.outbox.stats
 
     @property
