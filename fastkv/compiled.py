@@ -12,7 +12,6 @@ import sys
 from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
 
 _BY_DIRECTORY = {
-    "api/binary": "peer_frames",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history checkpointer long_reads scanner state_machine",
     "model": "capabilities raft_log_types sites",
@@ -25,7 +24,7 @@ _BY_DIRECTORY = {
     "staleness watches write_path",
     "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
     "deferred_followers progress promotion quorum raft read_index ready unstable",
-    "server": "client_memory peer_link scheduler stall_monitor ticker",
+    "server": "client_memory peer_frames peer_link scheduler stall_monitor ticker",
     "service": "key_value request_metrics results",
     "storage/wal": "format index wal",
     "support": "invariants",

@@ -37,7 +37,7 @@ class Clients:
         self, service: NodeService, binary: BinaryServer, redis: RedisServer, http: HttpServer, etcd: EtcdServer | None
     ) -> None:
         self._service, self._binary, self._redis, self._http, self._etcd = service, binary, redis, http, etcd
-        self._slow_log = service.diagnostics.slow_log
+        self._slow_log = service.slow_log
         self.limits: dict[str, ConnectionLimit] = {"binary": redis.limit, "http": http.limit}
         if etcd is not None:
             self.limits |= {"etcd": etcd.limit, "etcd_http": etcd.gateway.limit}
@@ -46,9 +46,9 @@ class Clients:
         """Register the callbacks."""
         self._service.diagnostics.list_clients = self._describe_all
         self._service.diagnostics.client_problems = lambda: [limit.problem for limit in self.limits.values()]
-        IdleTimeout(self._service.diagnostics.settings, self._binary, self._redis).start()
-        self._service.diagnostics.settings.on_change("limits.", self._renew_rate_limiters)
-        self._slow_log.connect(self._service.commands.stats.slow, self._on_slow_frame)
+        IdleTimeout(self._service.settings, self._binary, self._redis).start()
+        self._service.settings.on_change("limits.", self._renew_rate_limiters)
+        self._slow_log.connect(self._service.stats.slow, self._on_slow_frame)
         self._slow_log.connect(self._http.requests.slow, self._on_slow_request)
         if self._etcd is not None:
             self._slow_log.connect(self._etcd.endpoint.stats.slow, self._on_slow_call)

@@ -84,7 +84,7 @@ def _storage(stats: NodeStats, server: EtcdServer) -> Iterator[Metric]:
     yield _gauge("debugging_mvcc_keys_total", "Keys in database 0.", node.databases.get(0, 0))
     yield _gauge("debugging_mvcc_watcher_total", "Active watches.", node.watchers)
     yield _gauge("debugging_mvcc_current_revision", "The revision of the newest change.", node.revision)
-    compacted = max(node.oldest_revision, server.endpoint.ingress.table.compact_revision)
+    compacted = max(node.oldest_revision, server.context.service.table.compact_revision)
     yield _gauge("debugging_mvcc_compact_revision", "The oldest readable revision.", compacted)
 
 

@@ -25,9 +25,9 @@ from fastkv.raft import LEADER
 from fastkv.server.operation_kinds import FAULTS, READ_OPS, WRITE_OPS
 from fastkv.server.peer_link import PeerTraffic
 from fastkv.server.process_metrics import ProcessMetrics
-from fastkv.server.shard_metrics import ShardStats
 from fastkv.server.stall_monitor import STALL_BOUNDS_S
 from fastkv.service.request_metrics import Distribution, Requests
+from fastkv.service.shards.stats import ShardStats
 from fastkv.version import __version__
 
 PREFIX = "fastkv"

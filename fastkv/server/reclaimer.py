@@ -9,10 +9,14 @@ from collections.abc import Callable
 from functools import partial
 
 from fastkv._core.redis.leader.growth import DiskState
+from fastkv._core.state.apply import Table
 from fastkv.errors import FastKVError, NoSpace, StorageError
-from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.checkpointer import Checkpointer
+from fastkv.kv.scan_views import ScanViews
 from fastkv.kv.store import DiskFull, StoreUnavailable
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.replication.disk_budget import DiskBudget
+from fastkv.node.shard_log import ShardLog
 from fastkv.service.maintenance import Defragmented
 from fastkv.storage.lmdb.compact_copy import CompactCopy
 from fastkv.storage.lmdb.disk_space import STEP_BYTES
@@ -49,17 +53,13 @@ class Reclaimer:
     """The space of one node. Runs on its event loop. `on_fatal` is called if the store cannot be reopened."""
 
     def __init__(
-        self,
-        node: Node,
-        machine: StateMachine,
-        store: LmdbStore,
-        wal: Wal,
-        *,
-        automatic: bool,
-        on_fatal: Callable[[BaseException], None],
-    ) -> None:
-        self._node, self._machine, self._store, self._wal = node, machine, store, wal
-        self._automatic, self._on_fatal = automatic, on_fatal
+        self, node: NodeState, store: LmdbStore, wal: Wal, budget: DiskBudget, *, table: Table,
+        checkpointer: Checkpointer, scan_views: ScanViews, shard_log: ShardLog, automatic: bool,
+        wake: Callable[[], object], on_fatal: Callable[[BaseException], None],
+    ) -> None:  # fmt: skip
+        self._node, self._store, self._wal, self._budget = node, store, wal, budget
+        self._table, self._checkpointer, self._scan_views = table, checkpointer, scan_views
+        self._automatic, self._wake, self._on_fatal = automatic, wake, on_fatal
         self._recent: deque[tuple[int, int]] = deque(maxlen=WINDOW_CHECKS)
         """The log's total writes and the size of the next checkpoint, at the latest checks."""
         self._overhead = 1.0
@@ -73,14 +73,14 @@ class Reclaimer:
         """Whether a user waits for the running defragmentation."""
         self._has_split = False
         """Whether the shard has given up keys since the last defragmentation. That frees only half of the file."""
-        node.shard.on_change.append(self._note_sweep)
+        shard_log.on_change.append(self._note_sweep)
         self._note_sweep()
         self.count = 0
         """The number of completed defragmentations."""
 
     @property
     def _is_sweeping(self) -> bool:
-        slots = self._machine.table.slots
+        slots = self._table.slots
         return slots is not None and slots.record.sweeping
 
     def _note_sweep(self) -> None:
@@ -100,7 +100,7 @@ class Reclaimer:
 
     @property
     def _record_bytes(self) -> int:
-        table = self._machine.table
+        table = self._table
         return table.usage.live_bytes + table.usage.garbage_bytes + RECORD_OVERHEAD_BYTES * table.key_count
 
     @property
@@ -110,13 +110,13 @@ class Reclaimer:
 
     def _check(self) -> None:
         self.start()
-        checkpointer = self._machine.checkpointer
+        checkpointer = self._checkpointer
         expected_bytes = checkpointer.unstored_bytes
         if expected_bytes:      # while writes continue, the next checkpoint may become as large as the last one
             expected_bytes = max(expected_bytes, checkpointer.last_rewritten_bytes)
         self._recent.append((self._wal.written_bytes, expected_bytes))
         is_full = self._node.disk_full
-        self._store.remove_snapshot(before=self._machine.applied_index + 1 if is_full else self._wal.first_index - 1)
+        self._store.remove_snapshot(before=self._node.applied_index + 1 if is_full else self._wal.first_index - 1)
         if len(self._recent) < WINDOW_CHECKS and not is_full:
             return
         if is_full or self._recent[-1][0] - self._recent[0][0] < IDLE_LOG_BYTES:
@@ -158,13 +158,13 @@ class Reclaimer:
         await self._wait_for_garbage()
         self._wal.minimize()
         stored_bytes = await self._store_deletions()
-        store.remove_snapshot(before=self._machine.applied_index + 1)
+        store.remove_snapshot(before=self._node.applied_index + 1)
         record_bytes = self._record_bytes
         try:
             await self._copy(min(stored_bytes, store.used_bytes))
         except NoSpace:
             # If another program has filled the disk, it might also take the pages that the next deletions need.
-            may_release = self._is_requested or self._node.disk_budget.is_mostly_store
+            may_release = self._is_requested or self._budget.is_mostly_store
             if may_release and await self._shrink_in_place():
                 await self._copy_if_it_fits()
             elif self._node.disk_full or not self._is_requested:
@@ -176,7 +176,7 @@ class Reclaimer:
 
     async def _copy(self, estimated_bytes: int) -> None:
         """Replace the store's file with a compact copy. Raises NoSpace or StorageError."""
-        budget = self._node.disk_budget
+        budget = self._budget
         needed, free = estimated_bytes + SPARE_BYTES, budget.room_for_copy_bytes
         if needed > free:
             raise NoSpace(
@@ -202,7 +202,7 @@ class Reclaimer:
         """Release the unused space of the store's file. Return False if there is no more than checkpoints need."""
         store = self._store
         await self._repack()
-        if store.bytes_on_disk - store.used_bytes < self._node.disk_budget.reserve_bytes // 2:
+        if store.bytes_on_disk - store.used_bytes < self._budget.reserve_bytes // 2:
             return False
         if (error := await _error_of(store.release_free_pages)) is not None:
             raise NoSpace(
@@ -215,7 +215,7 @@ class Reclaimer:
     async def _repack(self) -> None:
         """Repack the pages if many are half empty, and make all that are free by then releasable."""
         store = self._store
-        limit_bytes = store.bytes_on_disk + self._node.disk_budget.usage.available_bytes // 2
+        limit_bytes = store.bytes_on_disk + self._budget.usage.available_bytes // 2
         is_worthwhile = store.used_bytes - store.system_bytes > REPACK_FACTOR * self._record_bytes
         store.repacker = repacker = Repacker()
         try:
@@ -232,7 +232,7 @@ class Reclaimer:
 
     async def _wait_for_measurement(self) -> None:
         """Wait until the node knows what its disk has free now, unless that is plenty anyway."""
-        budget = self._node.disk_budget
+        budget = self._budget
         if budget.state == DiskState.DISK_FREE and budget.room_for_copy_bytes > self._store.used_bytes:
             return
         await self._wait_until(lambda: not self._store.released_bytes)
@@ -243,15 +243,15 @@ class Reclaimer:
         """Wait for a condition on the disk's measurements, but not for a hung disk."""
         deadline = time.monotonic() + MEASURING_PATIENCE_S
         while not condition() and time.monotonic() < deadline:
-            self._node.ingress.request_wake()
+            self._wake()
             await asyncio.sleep(POLL_S)
 
     async def _wait_for_garbage(self) -> None:
         """Wait while the leader is deleting the pages of deleted collections, as long as their amount falls."""
-        lowest, since = self._machine.table.usage.garbage_bytes, time.monotonic()
+        lowest, since = self._table.usage.garbage_bytes, time.monotonic()
         while lowest and time.monotonic() - since < GARBAGE_PATIENCE_S:
             await asyncio.sleep(POLL_S)
-            if (garbage_bytes := self._machine.table.usage.garbage_bytes) < lowest:
+            if (garbage_bytes := self._table.usage.garbage_bytes) < lowest:
                 lowest, since = garbage_bytes, time.monotonic()
 
     async def _store_deletions(self) -> int:
@@ -267,20 +267,20 @@ class Reclaimer:
 
     async def _checkpoint(self) -> None:
         deadline = time.monotonic() + SCAN_PATIENCE_S
-        while (error := await _error_of(self._machine.checkpointer.flush)) is not None:
+        while (error := await _error_of(self._checkpointer.flush)) is not None:
             _check_retry(error, deadline)
 
     async def _next_checkpoint(self) -> None:
         """Wait for backups and snapshots, which pin pages, and then for a new checkpoint, even without changes."""
         while self._store.is_streaming():  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
-        checkpointer, deadline = self._machine.checkpointer, time.monotonic() + SCAN_PATIENCE_S
+        checkpointer, deadline = self._checkpointer, time.monotonic() + SCAN_PATIENCE_S
         count = checkpointer.completed + checkpointer.is_pending
         while checkpointer.completed <= count:
             if checkpointer.error is not None:
                 _check_retry(checkpointer.error, deadline)
             checkpointer.request()
-            self._node.ingress.request_wake()
+            self._wake()
             await asyncio.sleep(POLL_S)
 
     async def _install(self, copy: CompactCopy) -> None:
@@ -290,7 +290,7 @@ class Reclaimer:
             if not copy.is_verified:
                 deadline = time.monotonic() + SCAN_PATIENCE_S
             elif time.monotonic() > deadline:
-                self._machine.scan_views.close()
+                self._scan_views.close()
             try:
                 if self._store.replace_with_copy():
                     return

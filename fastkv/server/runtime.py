@@ -36,7 +36,7 @@ from fastkv.offline import rejoin, reverted
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.offline.self_repair import discard_corrupt_store
 from fastkv.raft import CANDIDATE, LEADER, DiskReverted
-from fastkv.server import fd_limit, malloc_tuning, reserved_memory, secured_data, shard_metrics, signals, systemd
+from fastkv.server import fd_limit, malloc_tuning, reserved_memory, secured_data, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
 from fastkv.server.client_memory import ClientMemory
@@ -49,6 +49,7 @@ from fastkv.server.metrics import (
     NodeStats,
 )
 from fastkv.server.overview import Overview
+from fastkv.server.peer_frames import PeerFrames
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.rejection import Rejection
@@ -194,7 +195,7 @@ class Runtime:
         self._last_corruption_at = directory.last_corruption_at
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
         self._lag_file, self._disk, self._history_files = parts.lag_file, parts.disk, parts.history_files
-        self._memory = parts.memory
+        self._memory, machine = parts.memory, parts.machine
         self._client_memory = ClientMemory(
             parts.memory, lambda: self._clients.trim_and_measure(), config.limits.request_timeout_ms / 1000
         )
@@ -226,7 +227,7 @@ class Runtime:
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
             self._tracing, transport = _traced(config, self.links)
-        self.node = self._scheduler.node = parts.node(
+        self.node = node = self._scheduler.node = parts.node(
             transport,
             run_soon=self._scheduler.run_soon,
             run_now=self._scheduler.run_now,
@@ -240,8 +241,10 @@ class Runtime:
         self.links.remote_peers = self.node.sites.remote_peers
         self._disk.on_measured = partial(self._post, self.node.disk_measured)
         self._reclaimer = Reclaimer(
-            self.node, self.machine, self.store, self.log, automatic=config.storage.auto_defrag, on_fatal=self._abort
-        )
+            node, self.store, self.log, node.disk_budget, table=machine.table, checkpointer=machine.checkpointer,
+            scan_views=machine.scan_views, shard_log=node.shard, automatic=config.storage.auto_defrag,
+            wake=node.ingress.request_wake, on_fatal=self._abort,
+        )  # fmt: skip
         sources = StatusSources(
             metrics=lambda: self.metrics.render(),
             overview=lambda: self.overview.describe(self._stats()),
@@ -255,30 +258,32 @@ class Runtime:
             connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,
         )  # fmt: skip
         self.service.sites.on_rejoin = partial(self._rejoin, directory)
-        self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
+        self._history_transfer = HistoryTransfer(
+            node, node.sites, machine.table, machine.history, parts.history_files, self.service.peers
+        )
         backups = BackupServer(
-            self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s,
+            node.ingress, node.time, machine.checkpointer, self.store, bytes_per_s=config.backup.max_bytes_per_s,
             max_concurrent=config.backup.max_concurrent,
         )  # fmt: skip
-        self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
+        self.redis = RedisServer(
+            config, self.service, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
+            engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers, encryption=encryption,
+            backups=backups,
+        )  # fmt: skip
         self.service.work.admit_reply = self._client_memory.admit_reply
         self.http = HttpServer(
             self.service, config.limits, tracing=self._tracing, encryption=encryption,
             run_command=self.redis.run_command,
         )  # fmt: skip
-        self.binary = BinaryServer(
-            config,
-            self.node,
-            self.service,
-            backups,
-            self.redis,
-            self.http,
-            directory=directory,
-            on_peer=self.links.nudge,
-            on_fatal=self._abort,
-            tracing=self._tracing,
-            encryption=encryption,
+        self._peer_frames = PeerFrames(
+            node, self.service, self._tracing, lambda peer: self.binary.drop_peer(peer), self._abort
         )
+        self.binary: BinaryServer = BinaryServer(
+            config, self.service, backups, self.redis, self.http,
+            node=node, ingress=node.ingress, outbox=node.outbox, peers=node.peers, versions=node.versions,
+            directory=directory, on_peer=self.links.nudge, on_peer_frame=self._peer_frames.handle,
+            encryption=encryption,
+        )  # fmt: skip
         self.etcd: EtcdServer | None = None
         if config.server.etcd_port:
             from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start
@@ -535,7 +540,7 @@ class Runtime:
     def _on_probe(self, late_s: float) -> None:
         self.links.reset_busy_timers()
         self.service.gaps.flush()
-        if (monitor := self.service.diagnostics.latency).threshold_ms:
+        if (monitor := self.service.latency).threshold_ms:
             monitor.add(latency.STALL, late_s)
             monitor.add(latency.LOG_SYNC, self.log.stalled_ns() / 1e9)
 
@@ -583,12 +588,12 @@ class Runtime:
             commit_seconds=self._commit_seconds,
             disk_room_bytes=self.node.disk_budget.room_bytes,
             peer_traffic=self.links.traffic,
-            peer_received_bytes=self.binary.peer_bytes(),
+            peer_received_bytes=self._peer_frames.received_bytes(),
             batch_entries=Distribution(BATCH_BOUNDS, *self.log.batch_entries),
             peer_round_trip_seconds=self.links.round_trips_s,
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},
             stall_seconds=self._stall_monitor.stalls,
-            shards=shard_metrics.collect(self.service.shards),
+            shards=self.service.shards.collect_stats(),
             backup_saved_at=self.service.backup_reports.saved_at,
             log_lines_lost=lost_lines(),
             pops_returned=self.node.pop_recovery.returned_count,

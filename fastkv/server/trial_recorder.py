@@ -88,7 +88,7 @@ class TrialRecorder:
             await self._task
 
     def _follow_record(self) -> None:
-        local, current = self._service.shards.local, self._trial.record
+        local, current = self._service.local_shard, self._trial.record
         slots = local.slots
         if slots is None or local.role != ACTIVE or slots.is_partial:
             self._stored = current or self._stored      # a cancelled split continues the trial
@@ -137,11 +137,10 @@ class TrialRecorder:
         for (name, _), count in self._redis.stats.outcomes().items():
             if name in REDIS_COMMANDS:
                 totals[REDIS_COMMANDS[name], name.upper()] += count
-        commands = self._service.commands
-        for row, count in enumerate(commands.activity.script_calls):
+        for row, count in enumerate(self._service.activity.script_calls):
             if count and (name := REDIS_ROWS[row]) in REDIS_COMMANDS:
                 totals[REDIS_COMMANDS[name], f"{name.upper()} in a script"] += count
-        for script, count in commands.scripts.cross_slot_calls.items():
+        for script, count in self._service.scripts.cross_slot_calls.items():
             totals[Finding.REDIS_SCRIPT, f"script {script.decode()}"] += count
         return totals
 

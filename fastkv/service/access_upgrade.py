@@ -10,10 +10,13 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv.config.settings import AuthSettings
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.service.authentication import Authenticator
 from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.service import ShardService
+from fastkv.service.shards.users import SharedUsers
 from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)
@@ -24,11 +27,12 @@ RETRY_S = 0.2
 class AccessUpgrade:
     """Polls while this node leads and the document is outdated."""
 
-    def __init__(self, settings: AuthSettings, node: Node, authenticator: Authenticator, shards: ShardService) -> None:
-        self._settings = settings
-        self._node = node
-        self._authenticator = authenticator
-        self._shards = shards
+    def __init__(
+        self, settings: AuthSettings, node: NodeState, guard: AuthGuard, authenticator: Authenticator,
+        shards: ShardService, local: LocalShard, users: SharedUsers,
+    ) -> None:  # fmt: skip
+        self._settings, self._node, self._guard, self._authenticator = settings, node, guard, authenticator
+        self._shards, self._local, self._users = shards, local, users
         self._timer: asyncio.TimerHandle | None = None
         authenticator.on_reloaded.append(self.check_soon)
 
@@ -37,14 +41,14 @@ class AccessUpgrade:
         access = self._authenticator.access
         lacks_channels = bool(access.roles) and not access.has_explicit_channels
         lacks_setting = bool(access.users and self._settings.enabled) and not access.is_secured
-        return (lacks_channels or lacks_setting) and self._node.guard.is_leader
+        return (lacks_channels or lacks_setting) and self._guard.is_leader
 
     @property
     def _is_possible(self) -> bool:
         """A standby must keep its source's state, and a restored shard gets the document of the others."""
-        local, others = self._shards.local, self._shards.users.common_capabilities
+        local, others = self._local, self._users.common_capabilities
         is_supported = self._node.capabilities.explicit_access and others.explicit_access
-        return is_supported and self._node.guard.is_settled and (local.slots is None or local.role == ACTIVE)
+        return is_supported and self._guard.is_settled and (local.slots is None or local.role == ACTIVE)
 
     def check_soon(self) -> None:
         """Start polling if it is necessary. Call this when the node becomes the leader."""

@@ -25,7 +25,11 @@ from fastkv._core.key_set import KeySet
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User, changes_of
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.cluster.admin import SubmitAdmin
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.watches import WatchRegistry
 from fastkv.service.logins import LoginId, Logins, is_login, login_id, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
@@ -91,7 +95,10 @@ class _Permissions(NamedTuple):
 class Authenticator:
     """Authenticates against the users and tokens that this node has applied. Runs on the event loop."""
 
-    def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, logins: Logins, settings: AuthSettings) -> None:
+    def __init__(
+        self, node: NodeState, rate_limiters: RateLimiterRegistry, logins: Logins, settings: AuthSettings,
+        *, guard: AuthGuard, time: ClusterTime, watches: WatchRegistry, submit: SubmitAdmin, wake: Callable[[], object],
+    ) -> None:  # fmt: skip
         self.logins = logins
         self._settings = settings
         self.enabled = bool(settings.enabled)
@@ -101,7 +108,8 @@ class Authenticator:
         self.on_reloaded: list[Callable[[], object]] = []
         """Called after `access` was loaded."""
         self.access = AuthDocument()
-        self._node = node
+        self._node, self._guard, self._time, self._watches = node, guard, time, watches
+        self._submit, self._wake = submit, wake
         self._rate_limiters = rate_limiters
         self._bootstrap_caller = Caller("", Grants())
         """The caller that may create the first user of a cluster, and nothing else."""
@@ -127,13 +135,13 @@ class Authenticator:
         """For each user, the checks that take no spare place."""
         self._spare: set[bytes] = set()
         self._pool: ThreadPoolExecutor | None = None
-        node.guard.on_auth_change = self.reload
+        guard.on_auth_change = self.reload
         self.reload()
 
     @property
     def version(self) -> int:
         """The version of `access`, for the field `if_version` of a change."""
-        return self._node.ingress.table.auth.version
+        return self._guard.version
 
     @property
     def is_configured(self) -> bool:
@@ -144,7 +152,7 @@ class Authenticator:
         """Load the applied users and roles, and update all callers. Return whether any client may have lost access."""
         before = self.access
         stored_before = self._stored
-        self.access = AuthDocument.decode(self._node.guard.document)
+        self.access = AuthDocument.decode(self._guard.document)
         self._stored = {stored for user in self.access.users.values() for stored in user.passwords}
         self._name_lengths = sorted(set(map(len, self.access.users)))
         self._verified = {digest: stored for digest, stored in self._verified.items() if stored in self._stored}
@@ -168,7 +176,7 @@ class Authenticator:
             self._apply_roles(caller)
         for caller in self._token_callers.values():
             _copy_permissions(caller, self._callers[caller.name])
-        guard, was_enabled = self._node.guard, self.enabled
+        guard, was_enabled = self._guard, self.enabled
         is_switched_on = self.access.is_required and self._settings.allow_online
         guard.requires_stamp = is_switched_on or self.access.is_secured
         guard.auth_required = self.enabled = is_switched_on or self.is_configured
@@ -177,7 +185,7 @@ class Authenticator:
         if ends_logins or replaced or self.enabled != was_enabled:
             return True
         if ended:       # a rotation rejects no request of another client
-            self._node.watches.close()
+            self._watches.close()
         return self.access.without_passwords() != before.without_passwords()
 
     def _find_ended(self, replaced: Container[str]) -> list[_Credential]:
@@ -228,8 +236,8 @@ class Authenticator:
             for token in expired:
                 del left_s[token]
                 self._revoke(self._token_callers.pop(token))
-            self._node.watches.close()      # as after a permission change: authorized clients resume their watches
-            self._node.ingress.request_wake()
+            self._watches.close()      # as after a permission change: authorized clients resume their watches
+            self._wake()
         self._check_expiry_within(min(left_s.values(), default=math.inf))
 
     def _check_expiry_within(self, seconds: float) -> None:
@@ -245,7 +253,7 @@ class Authenticator:
     def _seconds_left(self, token: _Credential, is_held: bool) -> float:
         """Return the time until a token must be checked again; not positive if it has expired."""
         if isinstance(token, Token):
-            return (token.ends_ms - self._node.time.unix_ms) / 1000 if token.ends_ms > 0 else math.inf
+            return (token.ends_ms - self._time.unix_ms) / 1000 if token.ends_ms > 0 else math.inf
         if not isinstance(token, _Login):
             return math.inf
         if is_held:
@@ -275,12 +283,12 @@ class Authenticator:
             return
         if not self.access.users:
             # The users may be in log entries that this node has not received or applied yet.
-            guard = self._node.guard
+            guard = self._guard
             allowed = not credentials and guard.has_replayed and (bool(certificate_name) or is_operator())
             reason = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else USERS_NOT_LOADED
             on_result(self._bootstrap_caller if allowed else None, "" if allowed else reason)
             return
-        if (credentials or certificate_name) and not self._node.guard.has_replayed:
+        if (credentials or certificate_name) and not self._guard.has_replayed:
             on_result = partial(_fail_as_not_loaded, on_result)     # the rest of the log may make them valid
         scheme, _, credential = credentials.partition(" ")
         if not credentials:
@@ -300,7 +308,7 @@ class Authenticator:
         name, _, secret = credential.partition(".")
         token = self.access.tokens.get(name)
         matches = hmac.compare_digest(hash_token(secret), token.sha256 if token else "")
-        if token is None or not matches or 0 < token.ends_ms <= self._node.time.unix_ms:
+        if token is None or not matches or 0 < token.ends_ms <= self._time.unix_ms:
             return None
         return self._caller_for_token(token)
 
@@ -429,7 +437,7 @@ class Authenticator:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
         if not names:
-            self._node.admin(request, deliver)
+            self._submit(request, deliver)
             return
         hashes = {name: self._passwords_of(name) for name in names}
 
@@ -443,9 +451,9 @@ class Authenticator:
             elif any(self._passwords_of(name) != hashes[name] for name in names):
                 self.admin(caller, request, deliver)
             elif "set" in request:
-                self._node.admin(done.result(), deliver)
+                self._submit(done.result(), deliver)
             else:       # the leader may know another hash of this password, which would survive its removal
-                self._node.admin({"if_version": self.version, **done.result()}, deliver)
+                self._submit({"if_version": self.version, **done.result()}, deliver)
 
         self._on_thread(partial(hash_request, request, hashes)).add_done_callback(hashed)
 
@@ -455,7 +463,7 @@ class Authenticator:
         If there is no such file, log how to create the first user. In both cases, wait until the entries of earlier
         leaders are applied, because they may contain users.
         """
-        guard = self._node.guard
+        guard = self._guard
         if not self.enabled or self.access.users or not guard.is_leader:
             return
         retry = partial(asyncio.get_running_loop().call_later, BOOTSTRAP_RETRY_S, self.bootstrap_admin, path)

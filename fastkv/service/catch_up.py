@@ -4,22 +4,23 @@ import asyncio
 from collections.abc import Callable
 
 from fastkv._core.codes import Status
-from fastkv.node import Node
+from fastkv._core.frontend.ingress import Ingress
+from fastkv.node import NodeState
+from fastkv.node.requests.reads import ReadPath
 
 
 class CatchUp:
     """Waits for a read round, but for at most `patience_s`, and not at all without a leader."""
 
-    def __init__(self, node: Node, patience_s: float) -> None:
-        self._node = node
+    def __init__(self, node: NodeState, ingress: Ingress, reads: ReadPath, patience_s: float) -> None:
+        self._node, self._ingress, self._reads = node, ingress, reads
         self._patience_s = patience_s
         self._overdue = 0
         """The rounds that have outlasted the patience and are still pending. Later ones would take as long."""
 
     def then(self, done: Callable[[], object]) -> None:
         """Call `done` once this node has applied all acknowledged writes, or has given up. That may be immediately."""
-        node = self._node
-        if not node.leader or node.ingress.refuse_reads or self._overdue:
+        if not self._node.leader or self._ingress.refuse_reads or self._overdue:
             done()
             return
         has_given_up = False
@@ -29,19 +30,19 @@ class CatchUp:
             has_given_up = True
             self._overdue += 1
             done()
-            node.ingress.request_wake()     # the reply is flushed by the next iteration
+            self._ingress.request_wake()     # the reply is flushed by the next iteration
 
         def finish(status: int = Status.OK) -> None:
             if has_given_up:
                 self._overdue -= 1
-            elif status == Status.OVERLOADED and not node.ingress.refuse_reads:
-                node.reads.confirm(finish, finish)        # a change of permissions rejects the reads in flight
+            elif status == Status.OVERLOADED and not self._ingress.refuse_reads:
+                self._reads.confirm(finish, finish)        # a change of permissions rejects the reads in flight
             else:
                 timer.cancel()
                 done()
 
         timer = asyncio.get_running_loop().call_later(self._patience_s, give_up)
-        node.reads.confirm(finish, finish)
+        self._reads.confirm(finish, finish)
 
     async def wait(self) -> None:
         """Return when `then` would call back."""

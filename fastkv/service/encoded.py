@@ -13,12 +13,15 @@ from operator import itemgetter
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import action_denied, range_denied
-from fastkv._core.frontend.replies import CallbackSink, status_message
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import CallbackSink, Outbox, status_message
 from fastkv._core.internal_key import split_key
 from fastkv._core.operations import KeyAccess
+from fastkv._core.state.apply import Table
 from fastkv._core.state.leases import LISTED_LEASE, Leases
-from fastkv.node import Node
-from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.requests.reads import ReadPath
+from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter, WatchRegistry
 from fastkv.service.principal import READ_EVERYTHING, Caller
 from fastkv.service.slices import CHUNK_ITEMS, map_in_chunks, run_in_slices
 from fastkv.wire.watches import Lease, encode_lease_keys, encode_lease_list, encode_leases_header
@@ -37,8 +40,12 @@ error. `deliver` may be called before the method that received it returns.
 class EncodedService:
     """Submits the requests on keys, leases and watches to a node. `scans` has the reads of ranges."""
 
-    def __init__(self, node: Node, is_auth_enabled: Callable[[], bool]) -> None:
-        self._node = node
+    def __init__(
+        self, ingress: Ingress, outbox: Outbox, reads: ReadPath, watches: WatchRegistry, table: Table,
+        time: ClusterTime, is_auth_enabled: Callable[[], bool],
+    ) -> None:  # fmt: skip
+        self._ingress, self._outbox, self._reads = ingress, outbox, reads
+        self._watches, self._table, self._time = watches, table, time
         self._is_auth_enabled = is_auth_enabled
         self._sinks: dict[Caller, CallbackSink] = {}
 
@@ -50,7 +57,7 @@ class EncodedService:
         """Return the sink for a caller's results. The node identifies the caller by its sink."""
         sink = self._sinks.get(caller)
         if sink is None:
-            sink = self._sinks[caller] = CallbackSink(self._node.outbox, self._callback_failed, caller)
+            sink = self._sinks[caller] = CallbackSink(self._outbox, self._callback_failed, caller)
         return sink
 
     def _callback_failed(self, error: BaseException) -> None:
@@ -85,7 +92,7 @@ class EncodedService:
         * INVALID_KEY, KEY_TOO_LARGE, VALUE_TOO_LARGE, INVALID_REQUEST, UNSUPPORTED: never attempted.
         """
         sink = self.sink_of(caller)
-        self._node.ingress.submit(
+        self._ingress.submit(
             sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once, db=db,
             flags=flags,
         )  # fmt: skip
@@ -93,7 +100,7 @@ class EncodedService:
     def submit_frame(self, caller: Caller, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> None:
         """Submit a write that a client has encoded. Deliver as `write` does."""
         sink = self.sink_of(caller)
-        self._node.ingress.submit_frame(sink, sink.expect(deliver), opcode, body, db)
+        self._ingress.submit_frame(sink, sink.expect(deliver), opcode, body, db)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key with the given `Consistency`.
@@ -103,12 +110,12 @@ class EncodedService:
         TIMEOUT, OVERLOADED, SHUTTING_DOWN, and those for an invalid request.
         """
         sink = self.sink_of(caller)
-        self._node.ingress.get(sink, sink.expect(deliver), key, consistency, db)
+        self._ingress.get(sink, sink.expect(deliver), key, consistency, db)
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key at a revision. Deliver as `read` does, or COMPACTED (oldest revision) or FUTURE_REVISION."""
         sink = self.sink_of(caller)
-        self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision, db)
+        self._ingress.get_as_of(sink, sink.expect(deliver), key, revision, db)
 
     def watch(
         self,
@@ -127,7 +134,7 @@ class EncodedService:
         or the reason why the node cannot serve. With PERMISSION_DENIED, `events` is the error message. `unread()`
         returns how many bytes are still buffered for the client.
         """
-        if db >= self._node.ingress.databases:
+        if db >= self._ingress.databases:
             notify(Status.INVALID_DATABASE, 0, b"")
             return lambda: None
         watch: Watch | None = None
@@ -142,7 +149,7 @@ class EncodedService:
             if ended:
                 return
             if may_read(caller, *keys, db):        # its permissions may have changed meanwhile
-                watch = self._node.watches.open(watch_filter.in_db(db), after, notify, unread)
+                watch = self._watches.open(watch_filter.in_db(db), after, notify, unread)
             else:
                 notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
 
@@ -150,7 +157,7 @@ class EncodedService:
             nonlocal ended, watch
             ended = True
             if watch is not None:
-                self._node.watches.cancel(watch)
+                self._watches.cancel(watch)
                 watch = None        # `notify` refers to this function, and that cycle would delay freeing both
 
         def fail(status: int) -> None:
@@ -171,17 +178,16 @@ class EncodedService:
             else:
                 fail(status)
 
-        ingress = self._node.ingress
-        if ingress.refuse_reads:
-            fail(ingress.refuse_reads)
+        if refusal := self._ingress.refuse_reads:
+            fail(refusal)
         else:
-            ingress.add_read_task(serve, refused)
+            self._ingress.add_read_task(serve, refused)
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0, *, with_keys: bool = True) -> None:
         """Read all leases (`lease_id` 0), or one lease with its keys. The payload of OK is a LEASES response body."""
 
         def serve() -> None:
-            leases, now_ms = self._node.leases, self._node.time.now_ms
+            leases, now_ms = self._table.leases, self._time.now_ms
             unix_ms = now_ms + leases.offset_ms
             if not lease_id:
                 run_in_slices(_deliver_leases(leases, now_ms, deliver), first_steps=1)
@@ -205,10 +211,10 @@ class EncodedService:
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once this node has applied all previously acknowledged writes. The errors are those of `read`."""
-        if refusal := self._node.ingress.refuse_reads:
+        if refusal := self._ingress.refuse_reads:
             deliver(refusal, 0, 0, status_message(refusal))
         else:
-            self._node.reads.confirm(
+            self._reads.confirm(
                 lambda: deliver(Status.OK, 0, 0, b""), lambda status: deliver(status, 0, 0, status_message(status))
             )
 
@@ -219,7 +225,7 @@ class EncodedService:
         """
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
-            if status == Status.OVERLOADED and not self._node.ingress.refuse_reads:
+            if status == Status.OVERLOADED and not self._ingress.refuse_reads:
                 self.confirm(confirmed)         # retry: a permission change rejects the reads in flight
             else:
                 deliver(status, flags, revision, payload)
@@ -231,18 +237,17 @@ class EncodedService:
 
     def reject_invalid_db(self, db: int, deliver: Deliver) -> bool:
         """Deliver INVALID_DATABASE and return True unless clients may use `db`. For reads that bypass the ingress."""
-        if db < self._node.ingress.databases:
+        if db < self._ingress.databases:
             return False
         deliver(Status.INVALID_DATABASE, 0, 0, status_message(Status.INVALID_DATABASE))
         return True
 
     def after_read_index(self, serve: Callable[[], None], deliver: Deliver) -> None:
         """Call `serve` once a read round has confirmed this node's state, or deliver the error."""
-        ingress = self._node.ingress
-        if ingress.refuse_reads:
-            deliver(ingress.refuse_reads, 0, 0, status_message(ingress.refuse_reads))
+        if refusal := self._ingress.refuse_reads:
+            deliver(refusal, 0, 0, status_message(refusal))
         else:
-            ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
+            self._ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
 
 
 def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:

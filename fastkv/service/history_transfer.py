@@ -13,7 +13,10 @@ from collections.abc import Callable
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.node import Node
+from fastkv._core.state.apply import Table
+from fastkv.kv.change_history import ChangeHistory
+from fastkv.node import NodeState
+from fastkv.node.cluster.sites import Sites
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.storage.history_files import HistoryFiles, SegmentPart
 from fastkv.wire.peer_requests import PeerReply, ReadHistory, decode_history_part, encode_history_part
@@ -43,9 +46,12 @@ class _Postponed(Exception):
 class HistoryTransfer:
     """Fetches the history that `files` lack, and serves theirs. Without files, it only tells peers so."""
 
-    def __init__(self, node: Node, files: HistoryFiles | None, peers: PeerRequests) -> None:
-        self._node, self._files, self._peers = node, files, peers
-        self._history, self._table = self._node.machine.history, node.ingress.table
+    def __init__(
+        self, node: NodeState, sites: Sites, table: Table, history: ChangeHistory, files: HistoryFiles | None,
+        peers: PeerRequests,
+    ) -> None:  # fmt: skip
+        self._node, self._sites, self._table = node, sites, table
+        self._history, self._files, self._peers = history, files, peers
         self._task: asyncio.Task[None] | None = None
         self._source = ""
         """The peer that has last sent history. It may be the only one that has the rest."""
@@ -111,7 +117,7 @@ class HistoryTransfer:
         is_known = bool(leader) and len(linked) >= (self._count_peers() + 1) // 2
         if self._source and self._source not in linked:
             is_known = False
-        remote, awaits_neighbour = self._node.sites.remote_peers, False
+        remote, awaits_neighbour = self._sites.remote_peers, False
         for peer in sorted(linked, key=lambda peer: (peer in remote, peer != self._source, peer == leader)):
             if peer in remote and (awaits_neighbour or self._lags()):
                 raise _Postponed
@@ -128,7 +134,7 @@ class HistoryTransfer:
         return False
 
     def _lags(self) -> bool:
-        report = self._node.sites.report()
+        report = self._sites.report()
         return report is not None and (report.age_ms is None or report.age_ms > MAX_LAG_MS)
 
     async def _fetch(self, files: HistoryFiles, peer: str) -> bool:
@@ -153,7 +159,7 @@ class HistoryTransfer:
         return files.oldest < revision
 
     async def _request_part(self, peer: str, revision: int, offset: int) -> SegmentPart | None:
-        is_slow = peer in self._node.sites.remote_peers and self._peers.is_responsive(peer)
+        is_slow = peer in self._sites.remote_peers and self._peers.is_responsive(peer)
         reply = await self._peers.ask(peer, ReadHistory(revision, offset), REMOTE_TIMEOUT_S if is_slow else None)
         if reply is None or reply.status == Status.FUTURE_REVISION:
             raise _NotNow
@@ -163,7 +169,7 @@ class HistoryTransfer:
 
     async def _serve(self, peer: str, request: ReadHistory) -> PeerReply:
         files = self._files
-        if files is None or self._node.alarm or self._node.sites.is_superseded:
+        if files is None or self._node.alarm or self._sites.is_superseded:
             return PeerReply(Status.COMPACTED)
         if files.last < request.revision <= self._table.revision and not self._table.is_applying:
             self._history.flush()
@@ -176,7 +182,7 @@ class HistoryTransfer:
 
     def _fetches_for(self, peer: str) -> bool:
         """Return whether a peer should wait for the history that this node is fetching, to spare the line."""
-        remote = self._node.sites.remote_peers
+        remote = self._sites.remote_peers
         return self._history.is_filling and bool(remote) and peer not in remote and self._node.status().node_id < peer
 
 

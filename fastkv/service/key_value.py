@@ -61,7 +61,7 @@ class KeyValueService:
     """The keys, leases and watches of a node. `once` is an idempotency key: a retry gets the first result."""
 
     def __init__(self, node: EncodedService, scans: ScanService) -> None:
-        self._node, self._scans = node, scans
+        self._encoded, self._scans = node, scans
 
     def get(self, caller: Caller, request: Get, done: Callable[[GetResult | Failure], None]) -> None:
         """Read one key. A missing key is not a failure."""
@@ -77,9 +77,9 @@ class KeyValueService:
             done(GetResult(decode_record(payload) if status == _OK else None, staleness))
 
         if request.revision is None:
-            self._node.read(caller, request.key, request.consistency, deliver, request.db or 0)
+            self._encoded.read(caller, request.key, request.consistency, deliver, request.db or 0)
         else:
-            self._node.read_as_of(caller, request.key, request.revision, deliver, request.db or 0)
+            self._encoded.read_as_of(caller, request.key, request.revision, deliver, request.db or 0)
 
     def range(
         self, caller: Caller, request: Range, done: Callable[[Page | Failure], None], *, in_turn: bool = False
@@ -106,7 +106,7 @@ class KeyValueService:
         """
         opcode, key, argument, lease = encode_write(request)
         deliver = _write_deliver(request, done)
-        self._node.write(
+        self._encoded.write(
             caller, opcode, key, argument, deliver, compare=if_revision, lease=lease, once=once, db=request.db or 0,
             flags=write_flags(request),
         )  # fmt: skip
@@ -129,7 +129,7 @@ class KeyValueService:
                 done(Failure(status, payload, revision))
 
         argument = yield from encode_txn(txn)
-        self._node.write(caller, Opcode.TXN, b"", argument, deliver, once=once, db=txn.db or 0)
+        self._encoded.write(caller, Opcode.TXN, b"", argument, deliver, once=once, db=txn.db or 0)
 
     def write_lease(
         self,
@@ -140,7 +140,7 @@ class KeyValueService:
     ) -> None:
         """Grant, keep alive or revoke a lease."""
         deliver = _write_deliver(request, done)
-        self._node.write(caller, Opcode.LEASE, b"", encode_lease_write(request), deliver, once=once)
+        self._encoded.write(caller, Opcode.LEASE, b"", encode_lease_write(request), deliver, once=once)
 
     def compact(self, caller: Caller, revision: int, done: Callable[[WriteResult | Failure], None]) -> None:
         """Raise the compaction revision, which only the etcd API honours. The result has the current revision.
@@ -148,7 +148,8 @@ class KeyValueService:
         Fails with COMPACTED unless `revision` is above the compaction revision, and with FUTURE_REVISION if it is above
         the current one. The caller needs write permission on all keys of database 0.
         """
-        self._node.write(caller, Opcode.COMPACT, b"", max(0, revision).to_bytes(8, "little"), _revision_deliver(done))
+        argument = max(0, revision).to_bytes(8, "little")
+        self._encoded.write(caller, Opcode.COMPACT, b"", argument, _revision_deliver(done))
 
     def advance_revision(self, if_revision: int, done: Callable[[WriteResult | Failure], None]) -> None:
         """Increment the revision without changing a key, if it is still `if_revision`. Otherwise do nothing.
@@ -156,7 +157,7 @@ class KeyValueService:
         The result has the revision afterwards, which this node may not have applied yet; see `confirm`.
         """
         argument = if_revision.to_bytes(8, "little")
-        self._node.write(UNRESTRICTED, Opcode.ADVANCE_REVISION, b"", argument, _revision_deliver(done))
+        self._encoded.write(UNRESTRICTED, Opcode.ADVANCE_REVISION, b"", argument, _revision_deliver(done))
 
     def lease(
         self, caller: Caller, lease_id: int, done: Callable[[LeaseWithKeys | Failure], None], db: int = 0, *,
@@ -172,7 +173,7 @@ class KeyValueService:
                 done(Failure(status, payload, revision))
 
         if lease_id:
-            self._node.leases(caller, lease_id, deliver, db, with_keys=with_keys)
+            self._encoded.leases(caller, lease_id, deliver, db, with_keys=with_keys)
         else:       # the node would list all leases
             done(Failure(Status.LEASE_NOT_FOUND))
 
@@ -182,7 +183,7 @@ class KeyValueService:
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             done(Leases(payload) if status == _OK else Failure(status, payload, revision))
 
-        self._node.leases(caller, 0, deliver)
+        self._encoded.leases(caller, 0, deliver)
 
     def watch(
         self, caller: Caller, request: Watch, notify: Callable[[Events | Failure], None], unread: Callable[[], int]
@@ -197,15 +198,15 @@ class KeyValueService:
             notify(Events(revision, events) if status == _OK else Failure(status, events, revision))
 
         watch_filter = WatchFilter(request.start, request.end, request.with_prev, request.causes, request.notifications)
-        return self._node.watch(caller, watch_filter, request.after, on_events, unread, request.db or 0)
+        return self._encoded.watch(caller, watch_filter, request.after, on_events, unread, request.db or 0)
 
     def confirm(self, done: Callable[[Failure | None], None]) -> None:
         """Deliver None once this node has applied all previously acknowledged writes."""
-        self._node.confirm(_confirm_deliver(done))
+        self._encoded.confirm(_confirm_deliver(done))
 
     def confirm_permissions(self, done: Callable[[Failure | None], None]) -> None:
         """Deliver None once this node has applied every acknowledged change of users, roles and tokens."""
-        self._node.confirm_permissions(_confirm_deliver(done))
+        self._encoded.confirm_permissions(_confirm_deliver(done))
 
 
 def _write_deliver(request: Write | LeaseWrite, done: Callable[[WriteResult | Failure], None]) -> Deliver:

@@ -14,7 +14,9 @@ from urllib.parse import quote, unquote
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.internal_commands.renew_logins import LOGIN, RENEW_LOGINS, last_expiry_ms
-from fastkv.node import Node
+from fastkv._core.state.apply import Table
+from fastkv.node import NodeState
+from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.redis_commands import RedisCommands
@@ -84,8 +86,8 @@ def _expiry_in(record: bytes, digest: bytes) -> int:
 class Logins:
     """The tokens that this node has seen, and those of the cluster. Each lasts one to two TTLs after a use."""
 
-    def __init__(self, node: Node, commands: RedisCommands, ttl_s: int) -> None:
-        self._node, self._commands = node, commands
+    def __init__(self, node: NodeState, table: Table, time: ClusterTime, commands: RedisCommands, ttl_s: int) -> None:
+        self._node, self._table, self._time, self._commands = node, table, time, commands
         self.ttl_ms = ttl_s * 1000
         self._seen: dict[LoginId, int] = {}
         """The expiry of each token that this node has seen, which holds here even if it cannot be recorded."""
@@ -98,7 +100,7 @@ class Logins:
 
     def _records_of(self, group: bytes) -> tuple[bytes, bytes]:
         """Return the applied records that may have a group's tokens. Those of earlier releases have no group."""
-        records = self._node.ingress.table.logins
+        records = self._table.logins
         return records.get(group, b""), records.get(b"", b"")
 
     def _recorded_ms(self, login: LoginId) -> int:
@@ -112,11 +114,11 @@ class Logins:
         if any(each.marker == marker for each in self._unrecorded.get(group, ())):
             return True
         grouped, ungrouped = self._records_of(group)
-        return max(_expiry_in(grouped, marker), last_expiry_ms([ungrouped])) > self._node.time.now_ms
+        return max(_expiry_in(grouped, marker), last_expiry_ms([ungrouped])) > self._time.now_ms
 
     def issue(self, name: str, stored: str, done: Callable[[str], object]) -> None:
         """Pass `done` a token for a user, once the other nodes accept it or that has failed for now."""
-        now_ms = self._node.time.now_ms
+        now_ms = self._time.now_ms
         issued = self._issued.get(stored)
         if issued is None or issued.reuse_until_ms <= now_ms:
             token = format_token(name, secrets.token_urlsafe(24))
@@ -130,12 +132,12 @@ class Logins:
 
     def is_valid(self, login: LoginId) -> bool:
         """Return whether a token has been issued and has not expired."""
-        now_ms = self._node.time.now_ms
+        now_ms = self._time.now_ms
         return self._seen.get(login, 0) > now_ms or self._recorded_ms(login) > now_ms
 
     def use(self, login: LoginId) -> None:
         """Extend a valid token."""
-        now_ms = self._node.time.now_ms
+        now_ms = self._time.now_ms
         if len(self._seen) >= self._prune_at_count:
             self._seen = {each: expiry_ms for each, expiry_ms in self._seen.items() if expiry_ms > now_ms}
             self._issued = {stored: each for stored, each in self._issued.items() if each.reuse_until_ms > now_ms}
@@ -157,7 +159,7 @@ class Logins:
 
     def _write(self, group: bytes, then: Callable[[], object], *more: LoginId) -> None:
         """Record the expiry of a group's unrecorded tokens, and of `more`. After a failure, the timer tries again."""
-        now_ms = self._node.time.now_ms
+        now_ms = self._time.now_ms
         logins = [each for each in {*self._unrecorded.pop(group, ()), *more} if self._seen.get(each, 0) > now_ms]
         renewed = b"".join(LOGIN.pack(each.digest, self._seen[each]) for each in logins)
 

@@ -18,7 +18,7 @@ from fastkv._core.state.capacity.quotas import CLUSTER, MAX_QUOTA_BYTES, POLICY_
 from fastkv.config import NodeConfig
 from fastkv.config.parsers import Rule
 from fastkv.errors import NoSpace
-from fastkv.node import Node, NodeStatus
+from fastkv.node import NodeState, NodeStatus
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import UNRESTRICTED
@@ -99,7 +99,7 @@ class Maintenance:
     def __init__(
         self,
         config: NodeConfig,
-        node: Node,
+        node: NodeState,
         kv: KeyValueService,
         commands: RedisCommands,
         defragment: Defragment | None,

@@ -18,7 +18,7 @@ from fastkv.config import NodeConfig
 from fastkv.kv.auth import AuthDocument
 from fastkv.model.capabilities import Capabilities
 from fastkv.net.tls import NodeTls
-from fastkv.node import Node, NodeStatus
+from fastkv.node import Node, NodeState, NodeStatus
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.service.access_upgrade import AccessUpgrade
 from fastkv.service.audit_log import audited
@@ -76,26 +76,37 @@ class NodeService:
         directory: Path | None = None,
         forwarder: Forwarder | None = None,
     ) -> None:
-        self.config, self._node, self._links = config, node, links
-        self.trial = Trial()
-        self.sites = SiteService(node)
-        self.encoded = encoded = EncodedService(node, lambda: self.auth_enabled)
-        self.work = WorkQueue.of(config.limits)
-        self.peers = PeerRequests(links, node.ingress.request_wake)
-        self.scans = ScanService(config, node, encoded, self.peers, self.request_time, self.work)
-        self.kv = KeyValueService(encoded, self.scans)
-        self.catch_up = CatchUp(node, config.limits.leader_wait_ms / 1000)
-        self.commands = RedisCommands(node, encoded.sink_of)
-        self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
-        self.watches, self.history = node.watches, self._node.machine.history
+        self._node: NodeState = node
+        self.config, self._links, self._time, self._submit = config, links, node.time, node.admin
+        self._wake = wake = node.ingress.request_wake
+        machine, engine = node.machine, node.commands.engine
+        self.table, self.ranges = machine.table, machine.ranges
+        """This node's applied state, for a read that `kv.confirm` or `scans.confirm_range` has allowed."""
+        self.watches, self.history = node.watches, machine.history
         """Unlike `kv.watch`, they check no permissions and wait for no read round."""
+        self.scripts, self.activity, self.stats = engine.scripts, engine.activity, node.outbox.stats
+        self.follow_changes = node.commands.follow_changes
+        self.fetch_commit_index, self.commit_index_bound = node.reads.fetch_index, node.commit_index_bound
+        self.trial = Trial()
+        self.sites = SiteService(node, node.sites, node.peers, wake)
+        self.encoded = encoded = EncodedService(
+            node.ingress, node.outbox, node.reads, node.watches, self.table, node.time, lambda: self.auth_enabled
+        )
+        self.work = WorkQueue.of(config.limits)
+        self.peers = PeerRequests(links, wake)
+        self.scans = ScanService(
+            config, node, encoded, self.peers, self.request_time, self.work,
+            ingress=node.ingress, time=node.time, table=self.table, scanner=machine.scanner, ranges=self.ranges,
+        )  # fmt: skip
+        self.kv = KeyValueService(encoded, self.scans)
+        self.catch_up = CatchUp(node, node.ingress, node.reads, config.limits.leader_wait_ms / 1000)
+        self.commands = RedisCommands(node.commands, node.commands.ingress, encoded.sink_of)
+        self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
         self.on_published: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
         """Called when a client publishes on another node."""
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
-        self.gaps = MessageGaps(
-            config.node_id, lambda: node.peers.addresses, links, self.peers, node.ingress.request_wake
-        )
+        self.gaps = MessageGaps(config.node_id, lambda: node.peers.addresses, links, self.peers, wake)
         node.commands.on_entries_skipped = lambda: self.gaps.on_gap("a snapshot has skipped scripts' messages", 0)
         self.held_messages = HeldMessages(
             lambda deliver: (encoded.confirm_permissions if self.auth_enabled else encoded.confirm)(deliver),
@@ -103,28 +114,38 @@ class NodeService:
             on_dropped=lambda: self.gaps.on_gap("this node has dropped messages", 0),
             limit_bytes=2 * config.limits.subscriber_bytes,
         )
-        limits, stats = config.limits, node.outbox.stats
+        limits, stats = config.limits, self.stats
         self.users = RateLimiterRegistry(
             stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight
         )
         self.addresses = RateLimiterRegistry(
             stats, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
         )
-        logins = Logins(node, self.commands, config.auth.login_ttl_s)
-        self.authenticator = Authenticator(node, self.users, logins, config.auth)
+        logins = Logins(node, self.table, node.time, self.commands, config.auth.login_ttl_s)
+        self.authenticator = Authenticator(
+            node, self.users, logins, config.auth,
+            guard=node.guard, time=node.time, watches=node.watches, submit=node.admin, wake=wake,
+        )  # fmt: skip
         self.authenticator.on_revoked.append(encoded.drop_sink)
-        self.diagnostics = reports.Diagnostics(config, node, self.peers)
-        self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
-        self.shards = ShardService(config, node, encoded, self.commands, self.peers, connect, self._on_relayed)
-        self.shards.on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
+        self.diagnostics = diagnostics = reports.Diagnostics(config, node, self.table, self.ranges, self.peers)
+        self.settings, self.slow_log, self.latency = diagnostics.settings, diagnostics.slow_log, diagnostics.latency
+        self.settings.on_change("limits.", self._set_rate_limits)
+        on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
+        shards = ShardService(config, node, encoded, self.commands, self.peers, connect, self._on_relayed, on_missed)
+        self.shards, self.local_shard, self.topology = shards, shards.local, shards.topology
+        self.announcer, self._site_users = shards.announcer, shards.site_users
         self.backup_reports = BackupReports(directory)
         node.add_admin_handler("backup_claim", self.backup_reports.claim)
-        self.cross_shard = CrossShardService(config, self.kv, self.shards, forwarder)
-        self.access_upgrade = AccessUpgrade(config.auth, node, self.authenticator, self.shards)
-        self.reports = StatusReports(config, node, sources, encryption, self.diagnostics, self.shards)
+        self.cross_shard = CrossShardService(config, self.kv, shards, shards.local, shards.topology, forwarder)
+        self.access_upgrade = AccessUpgrade(
+            config.auth, node, node.guard, self.authenticator, shards, shards.local, shards.users
+        )
+        self.reports = StatusReports(
+            config, node, sources, encryption, diagnostics, shards, sites=node.sites, time=node.time, peers=node.peers
+        )
 
     def _set_rate_limits(self) -> None:
-        values = self.diagnostics.settings.values
+        values = self.settings.values
         for registry, kind in ((self.users, "user"), (self.addresses, "address")):
             registry.configure(values[f"limits.{kind}_requests_per_s"], values[f"limits.{kind}_requests_in_flight"])
         self.authenticator.renew_rate_limiters()
@@ -182,7 +203,7 @@ class NodeService:
         A node delivers it once it has applied the entry at `after_index`.
         """
         skipped = self._links.offer(encode_publish(channel, message, after_index, sharded=sharded))
-        self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
+        self._wake()       # frames are flushed together at the end of the iteration
         if sharded or channel not in self.internal_channels:
             self.gaps.note_published(skipped)
 
@@ -193,7 +214,7 @@ class NodeService:
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages. A publisher that waits avoids losing the next."""
-        return self._links.is_draining() or (bool(self.shards.topology.remotes) and self.shards.topology.is_congested)
+        return self._links.is_draining() or (bool(self.topology.remotes) and self.topology.is_congested)
 
     def receive_published(
         self, channel: bytes, message: bytes, after_index: int, *, sharded: bool = False, sender: str = ""
@@ -222,13 +243,13 @@ class NodeService:
         if scope == Scope.ONE:
             deliver = partial(self._deliver_labelled, deliver)
         if action == "members":
-            self._node.admin(request, deliver)
+            self._submit(request, deliver)
             return
         if action not in UNAUDITED and (action, request.get("action")) != ("shard", "progress"):
             deliver = audited(caller, request, deliver)
         if action == "site_rejoin":
             rejoin = partial(self.sites.execute, caller, request, deliver)
-            self.peers.spawn(self.shards.site_users.before_rejoin(rejoin, deliver))
+            self.peers.spawn(self._site_users.before_rejoin(rejoin, deliver))
             return
         if action in LOCAL_ACTIONS:
             self.sites.execute(caller, request, deliver)
@@ -259,7 +280,7 @@ class NodeService:
             elif str(action) in reports.PERMISSIONS:
                 self.peers.spawn(self.diagnostics.execute(caller, request, deliver))
             else:
-                self._node.admin(request, deliver)
+                self._submit(request, deliver)
 
         if action in ("access", "usage") and not self.auth_enabled:
             self.catch_up.then(partial(confirmed, Status.OK, 0, 0, b""))
@@ -303,7 +324,7 @@ class NodeService:
     @property
     def time_ms(self) -> int:
         """The cluster's Unix time in milliseconds, by which the deadlines in results expire."""
-        return self._node.time.expiry_ms + self._node.time.offset_ms
+        return self._time.expiry_ms + self._time.offset_ms
 
     @property
     def ready(self) -> bool:

@@ -5,18 +5,15 @@ failures are those of `key_value.py`, and PRECONDITION_FAILED if a watched key h
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from fastkv._core.frontend.replies import CallbackSink, status_message
+from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch
-from fastkv.node import Node
+from fastkv.node.redis.command_path import CommandPath
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.encoded import Deliver
 from fastkv.service.principal import Caller
 from fastkv.service.results import Failure
-
-if TYPE_CHECKING:
-    from fastkv._core.redis.commands.scripting import Scripts
 
 Done = Callable[[CommandReply | Failure], None]
 
@@ -24,18 +21,9 @@ Done = Callable[[CommandReply | Failure], None]
 class RedisCommands:
     """The Redis engine of a node."""
 
-    def __init__(self, node: Node, sink_of: Callable[[Caller], CallbackSink]) -> None:
-        self._node = node
+    def __init__(self, path: CommandPath, ingress: CommandIngress, sink_of: Callable[[Caller], CallbackSink]) -> None:
+        self._path, self._ingress = path, ingress
         self._sink_of = sink_of
-        self.activity = node.commands.engine.activity
-        self.follow_changes = node.commands.follow_changes
-        self.fetch_commit_index, self.commit_index_bound = node.reads.fetch_index, node.commit_index_bound
-        self.stats = node.outbox.stats
-
-    @property
-    def scripts(self) -> Scripts:
-        """This node's script cache."""
-        return self._node.commands.engine.scripts
 
     def connect_pubsub(
         self,
@@ -48,17 +36,17 @@ class RedisCommands:
         The flag of both is whether the channel is a shard channel. `on_message` also gets the entry's index.
         A follower that polls the commit index for its watches also does so while `has_subscribers`.
         """
-        self._node.commands.has_subscribers = has_subscribers
-        self._node.commands.on_message = on_message
-        self._node.commands.engine.count_subscribers = count_subscribers
+        self._path.has_subscribers = has_subscribers
+        self._path.on_message = on_message
+        self._path.engine.count_subscribers = count_subscribers
 
     def run_local(self, arguments: list[bytes], db: int) -> tuple[bytes, int]:
         """Execute a command that uses no key. Return its reply, and the database that is selected afterwards."""
-        return self._node.commands.ingress.reader.run_local(arguments, db)
+        return self._ingress.reader.run_local(arguments, db)
 
     def read(self, caller: Caller, request: CommandRequest, done: Done, *, stale: bool = False) -> None:
         """Execute a request that does not write, after a read round or, with `stale`, on this node's current state."""
-        ingress = self._node.commands.ingress
+        ingress = self._ingress
         batch = CommandBatch() if stale else ingress.open_reads()
         if batch is None:
             done(_refused(ingress.refusal(False)))
@@ -70,7 +58,7 @@ class RedisCommands:
 
     def write(self, caller: Caller, request: CommandRequest, done: Done) -> None:
         """Execute a request that may write."""
-        ingress, sink = self._node.commands.ingress, self._sink_of(caller)
+        ingress, sink = self._ingress, self._sink_of(caller)
         if (batch := ingress.open_writes()) is not None:
             request.add_to(batch, sink, sink.expect(_deliver(done)))
         else:

@@ -8,18 +8,22 @@ from typing import Any
 
 from fastkv._core.codes import Consistency, FrameFlag, Status
 from fastkv._core.frontend.denials import range_denied
+from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_range
 from fastkv._core.operations import KeyAccess
+from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import moved_message
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.views.range_view import RangeView
 from fastkv._core.unix_time import shift_items
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision, error_for
-from fastkv.kv.scanner import Page
+from fastkv.kv.range_reads import RangeReaders
+from fastkv.kv.scanner import Page, Scanner
 from fastkv.model.shard_map import slot_of_range
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.service.diagnostics.key_tree import KeySearch
 from fastkv.service.diagnostics.key_usage import measure_step
 from fastkv.service.encoded import Deliver, EncodedService, may_read
@@ -41,17 +45,17 @@ class ScanService:
     """Authorizes and serves the reads of ranges. `request_time` is the clock for timeouts, in seconds."""
 
     def __init__(
-        self, config: NodeConfig, node: Node, encoded: EncodedService, peers: PeerRequests,
+        self, config: NodeConfig, node: NodeState, encoded: EncodedService, peers: PeerRequests,
         request_time: Callable[[], float], work: WorkQueue,
+        *, ingress: Ingress, time: ClusterTime, table: Table, scanner: Scanner, ranges: RangeReaders,
     ) -> None:  # fmt: skip
         self._config = config
         self._node = node
+        self._ingress, self._time, self._table, self._scanner, self._ranges = ingress, time, table, scanner, ranges
         self._encoded = encoded
         self._request_time = request_time
         self._work = work
         self.forwarder = ScanForwarder(peers, partial(self.scan, UNRESTRICTED, in_turn=True))
-        self.ranges = self._node.machine.ranges
-        """Readers of this node's state, for a read that `confirm_range` has allowed."""
 
     def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0, *, in_turn: bool = False) -> None:
         """Read one page of a range. `body` is a SCAN request body, and the payload of OK is a SCAN response body.
@@ -85,7 +89,7 @@ class ScanService:
 
         confirmed = bool(request.cursor) or request.consistency == Consistency.STALE_READ
         serve = partial(self._queue_scan, caller) if in_turn else self._serve_scan
-        if confirmed and not self._node.ingress.refuse_reads:
+        if confirmed and not self._ingress.refuse_reads:
             serve(request, db, deliver)     # a cursor's view was confirmed when it was opened
         else:
             self._encoded.after_read_index(lambda: serve(request, db, deliver), deliver)
@@ -96,7 +100,7 @@ class ScanService:
                 done(len(payload))
                 deliver(status, flags, revision, payload)
 
-            if refusal := self._node.ingress.refuse_reads:
+            if refusal := self._ingress.refuse_reads:
                 finish(refusal, 0, 0, status_message(refusal))
             elif may_read(caller, request.start, request.end, db):      # permissions may have changed
                 self._serve_scan(request, db, finish)
@@ -137,7 +141,7 @@ class ScanService:
     ) -> None:
         limits = self._config.limits
         try:
-            page = self._node.machine.scanner.scan(
+            page = self._scanner.scan(
                 request,
                 max_items=limits.scan_page_items,
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
@@ -148,7 +152,7 @@ class ScanService:
         except WouldBlock as error:
             wanted = error.args[0]
             blocking, past = (False, wanted) if isinstance(wanted, RangeView) else (True, past)
-            self.ranges.fetch(
+            self._ranges.fetch(
                 wanted,
                 lambda: self._serve_scan(request, db, deliver, blocking=blocking, past=past),
                 lambda status: deliver(status, 0, 0, status_message(status)),
@@ -164,7 +168,7 @@ class ScanService:
 
     def _deliver_page(self, request: ScanRequest, db: int, page: Page, deliver: Deliver) -> None:
         """Deliver a page without the keys of other shards."""
-        slots, flags, items, count = self._node.machine.table.slots, 0, page.items, page.count
+        slots, flags, items, count = self._table.slots, 0, page.items, page.count
         if slots is not None and slots.is_restored:
             deliver(Status.NO_SLOTS, 0, 0, status_message(Status.NO_SLOTS))
             return
@@ -180,19 +184,19 @@ class ScanService:
                 flags, (items, count) = FrameFlag.ONE_SHARD, slots.filter_items(items)
         if count or not page.cursor:
             cursor = tag_cursor(self._config.node_id, page.cursor)
-            items = shift_items(items, self._node.leases.offset_ms)
+            items = shift_items(items, self._table.leases.offset_ms)
             deliver(Status.OK, flags, 0, encode_scan_page(page.revision, count, cursor, items))
         else:       # only the last page may be empty
             asyncio.get_running_loop().call_soon(self._serve_scan, replace(request, cursor=page.cursor), db, deliver)
 
     def search(self, db: int, end: bytes, pattern: bytes, key_type: int | None, part_s: float) -> KeySearch:
         """Return a search of this node's current keys before `end`, for a read that `confirm_range` has allowed."""
-        table = self._node.machine.table
+        table = self._table
         slots = table.slots
         if slots is not None and slots.is_restored:
             raise error_for(Status.NO_SLOTS, status_message(Status.NO_SLOTS).decode())
         return KeySearch(
-            lambda start: measure_step(table, self.ranges, *internal_range(db, start, end)),
+            lambda start: measure_step(table, self._ranges, *internal_range(db, start, end)),
             pattern,
             key_type,
             slots.serves if slots is not None and slots.is_partial else None,
@@ -215,8 +219,8 @@ class ScanService:
         Unless `stale`, this node has then applied all previously acknowledged writes and, unless `historical`, the
         deletion of keys whose TTL had expired.
         """
-        ingress, leases = self._node.ingress, self._node.leases
-        began_ms = self._node.time.expiry_ms
+        ingress, leases = self._ingress, self._table.leases
+        began_ms = self._time.expiry_ms
         deadline = self._request_time() + self._config.limits.request_timeout_ms / 1000
 
         def confirmed() -> None:

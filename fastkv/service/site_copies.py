@@ -9,7 +9,8 @@ import time
 
 from fastkv._core.codes import Status
 from fastkv.model.sites import epoch_of
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.cluster.sites import Sites
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.wire.peer_requests import HasEntry, PeerReply
 
@@ -21,15 +22,14 @@ LINK_WAIT_S = 1.0
 class SiteCopies:
     """Asks the members of the sites that are not active, and answers them."""
 
-    def __init__(self, node: Node, peers: PeerRequests) -> None:
-        self._node = node
-        self._peers = peers
+    def __init__(self, node: NodeState, sites: Sites, peers: PeerRequests) -> None:
+        self._node, self._sites, self._peers = node, sites, peers
         peers.handlers[HasEntry] = self._answer
 
     @property
     def sites(self) -> list[str]:
         """The sites that could be promoted; none until the cluster's protocol version allows asking them."""
-        if not self._node.sites.remote_peers or not self._node.capabilities.site_copies:
+        if not self._sites.remote_peers or not self._node.capabilities.site_copies:
             return []
         membership = self._node.status().membership
         return [site for site in membership.sites if site != membership.active_site]

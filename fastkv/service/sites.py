@@ -6,8 +6,10 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv.model.sites import epoch_of
-from fastkv.node import Node
+from fastkv.node import NodeState
 from fastkv.node.cluster.admin import AdminCallback
+from fastkv.node.cluster.sites import Sites
+from fastkv.node.peers import Peers
 from fastkv.raft import ChangeRefused
 from fastkv.rdb.lost_keys import Divergence
 from fastkv.service.principal import Caller
@@ -19,23 +21,23 @@ LOCAL_ACTIONS = ("site_promote", "site_rejoin")
 class SiteService:
     """There is no leader to confirm the permissions, so those that this node has applied count."""
 
-    def __init__(self, node: Node) -> None:
-        self._node = node
+    def __init__(self, node: NodeState, sites: Sites, peers: Peers, wake: Callable[[], object]) -> None:
+        self._node, self._sites, self._peers, self._wake = node, sites, peers, wake
         self.on_rejoin: Callable[[], None] | None = None
         """Restarts the node without its data. Raises OSError."""
 
     @property
     def remote_peers(self) -> set[str]:
         """The members in other sites."""
-        return self._node.sites.remote_peers
+        return self._sites.remote_peers
 
     def describe_node(self) -> SiteNode:
         """Describe this node."""
-        return self._node.sites.describe_node()
+        return self._sites.describe_node()
 
     def find_divergence(self, cluster: str) -> Divergence | None:
         """Return where this node's history parts from the promoted site's; None unless it has diverged."""
-        shared, status = self._node.sites.lost_after_revision, self._node.status()
+        shared, status = self._sites.lost_after_revision, self._node.status()
         leader = status.peers.get(status.leader)
         if shared is None or leader is None or leader.site is None:
             return None
@@ -43,7 +45,7 @@ class SiteService:
         # Until its own next promotion, this node has the log from which the promoted site continues.
         first = min(theirs - own, key=lambda each: each.epoch)
         known = min(status.revision, first.start, *(each.revision for each in own - theirs))
-        founding = self._node.peers.introduce("").founding
+        founding = self._peers.introduce("").founding
         return Divergence(
             cluster, f"{founding:016x}" if founding else "", epoch_of(status.term), shared, known, first.start,
             has_gap=known < first.revision,
@@ -63,20 +65,20 @@ class SiteService:
             deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
         else:
             deliver(Status.OK, {})
-        self._node.ingress.request_wake()
+        self._wake()
 
     def _promote(self, request: dict[str, Any]) -> None:
         """Campaign for a new epoch. The log's end shows that the caller has seen what is kept, and so what is lost."""
         own, site = self.describe_node(), str(request.get("site"))
         if "term" in request:
-            self._node.sites.renew(site, request["term"])
+            self._sites.renew(site, request["term"])
             return
         if (request.get("last_term"), request.get("last_index")) != (own["last_term"], own["last_index"]):
             raise ChangeRefused(
                 'the promotion is not confirmed for this log: "last_term" and "last_index" must be those in the '
                 "node's current status. Run `fastkv site promote` again"
             )
-        self._node.sites.promote(site)
+        self._sites.promote(site)
 
     def _rejoin(self, last_index: object) -> None:
         """Empty this node. `last_index` shows that the caller has seen the log that is lost."""

@@ -7,8 +7,11 @@ from typing import Any
 
 from fastkv.config import NodeConfig
 from fastkv.net.tls import NodeTls
-from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
+from fastkv.node import Addresses, NodeState, NodeStatus, PeerStatus
+from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.correction import EARLIEST_PLAUSIBLE_MS, REPORTED_SKEW_MS
+from fastkv.node.cluster.sites import Sites
+from fastkv.node.peers import Peers
 from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.advertised import advertised_address
@@ -46,11 +49,12 @@ class StatusReports:
     """Builds the reports from the node's status. They check no permission."""
 
     def __init__(
-        self, config: NodeConfig, node: Node, sources: StatusSources, encryption: NodeTls | None,
-        diagnostics: Diagnostics, shards: ShardService,
+        self, config: NodeConfig, node: NodeState, sources: StatusSources, encryption: NodeTls | None,
+        diagnostics: Diagnostics, shards: ShardService, *, sites: Sites, time: ClusterTime, peers: Peers,
     ) -> None:  # fmt: skip
         self._config, self._node, self._sources, self._encryption = config, node, sources, encryption
         self._diagnostics, self._shards = diagnostics, shards
+        self._sites, self._time, self._peers = sites, time, peers
         self.metrics = sources.metrics
 
     def leader(self) -> tuple[str, str]:
@@ -62,7 +66,7 @@ class StatusReports:
     def leader_for_clients(self) -> tuple[str, str]:
         """Return the same as `leader`, but with the leader's advertised address, or none in another site."""
         leader, address = self.leader()
-        if leader in self._node.sites.remote_peers:
+        if leader in self._sites.remote_peers:
             return leader, ""
         return leader, advertised_address(self._config, self._node.status(), leader, "binary") or address
 
@@ -111,22 +115,22 @@ class StatusReports:
             "founding": self._founding(),
             "leader": {"id": leader, "address": address} if leader else None,
             "health": self.health(),
-            "time_lag_ms": max(0, self._node.time.recorded_lag_ms - self._node.time.offset_ms),
-            "time_offset_ms": self._node.time.offset_ms,
+            "time_lag_ms": max(0, self._time.recorded_lag_ms - self._time.offset_ms),
+            "time_offset_ms": self._time.offset_ms,
             **({"shards": shards} if (shards := self._shards.summarize()) else {}),
             **self.describe_sites(),
         }
 
     def _founding(self) -> str | None:
         """Return the cluster's identity, or None until this node has committed one."""
-        own = self._node.peers.introduce("")
+        own = self._peers.introduce("")
         return f"{own.founding:016x}" if own.founding and own.is_established else None
 
     def describe_sites(self) -> dict[str, Any]:
         """Return the fields about sites; none if neither the cluster nor this node's configuration names one."""
         configured = self._config.cluster.nodes[self._config.node_id].site
-        if sites := self._node.sites.describe():
-            return {"sites": sites, "site": self._node.sites.describe_node()}
+        if sites := self._sites.describe():
+            return {"sites": sites, "site": self._sites.describe_node()}
         return {"configured_site": configured} if configured else {}
 
     def health(self) -> dict[str, Any]:
@@ -166,7 +170,7 @@ class StatusReports:
             Remedy.PEER: [*self._unreachable_peers(node), *node.one_way_links.values(), _version_problem(node)],
             Remedy.READINESS: [node.readiness.problem],
             Remedy.SHARD: self._shards.problems(),
-            Remedy.SITE: self._node.sites.problems(),
+            Remedy.SITE: self._sites.problems(),
             Remedy.DISK: [node.disk_problem],
             Remedy.SNAPSHOT: [node.fetch_problem],
             Remedy.REPEATED_SNAPSHOT: [node.repeated_fetch_problem],

@@ -38,10 +38,13 @@ def emptied(monkeypatch):
         return SimpleNamespace(failure=None if fits else OSError(errno.ENOSPC, "full"), is_verified=True)
 
     table = SimpleNamespace(usage=SimpleNamespace(live_bytes=0, garbage_bytes=0), key_count=0, slots=None)
-    machine = Mock(table=table, applied_index=1, checkpointer=Mock(unstored_bytes=0, flush=lambda done: done(None)))
+    checkpointer = Mock(unstored_bytes=0, flush=lambda done: done(None))
     store = Mock(bytes_on_disk=100 * MIB, used_bytes=0, system_bytes=0, released_bytes=0, start_copy=start_copy)
-    node = SimpleNamespace(disk_full=True, disk_budget=budget, alarm="", shard=Mock())
-    space = Reclaimer(node, machine, store, Mock(written_bytes=0), automatic=True, on_fatal=pytest.fail)
+    node = SimpleNamespace(disk_full=True, alarm="", applied_index=1)
+    space = Reclaimer(
+        node, store, Mock(written_bytes=0), budget, table=table, checkpointer=checkpointer, scan_views=Mock(),
+        shard_log=Mock(), automatic=True, wake=Mock(), on_fatal=pytest.fail,
+    )  # fmt: skip
     return space, failures
 
 
@@ -70,7 +73,7 @@ def test_a_failed_attempt_is_repeated_soon(emptied):
 @pytest.mark.parametrize("sizes_mib", [(60, 0), (60, 30, 5), (11.5, 10.5)])
 def test_data_that_is_deleted_during_the_checkpoint_is_not_copied_into_the_reserve(emptied, sizes_mib):
     space, sizes, copied = emptied[0], (int(size * MIB) for size in sizes_mib), []
-    store, usage = space._store, space._machine.table.usage
+    store, usage = space._store, space._table.usage
     store.bytes_on_disk, usage.live_bytes = 200 * MIB, next(sizes)
 
     def checkpoint(done):
@@ -81,7 +84,7 @@ def test_data_that_is_deleted_during_the_checkpoint_is_not_copied_into_the_reser
         copied.append(store.used_bytes)
         return SimpleNamespace(failure=None, is_verified=True)
 
-    space._machine.checkpointer.flush, store.start_copy = checkpoint, start_copy
+    space._checkpointer.flush, store.start_copy = checkpoint, start_copy
     asyncio.run(until_defragmented(space))
     assert copied[0] == sizes_mib[-1] * MIB
 
@@ -90,8 +93,8 @@ def test_data_that_is_deleted_during_the_checkpoint_is_not_copied_into_the_reser
 def test_the_free_pages_of_a_large_checkpoint_are_kept_while_writes_continue(emptied, unstored_bytes, is_defragmented):
     space, started = emptied[0], []
     space._node.disk_full, space._wal.first_index = False, 1
-    space._machine.table.usage.live_bytes = 40 * MIB
-    space._machine.checkpointer.configure_mock(unstored_bytes=unstored_bytes, last_rewritten_bytes=50 * MIB)
+    space._table.usage.live_bytes = 40 * MIB
+    space._checkpointer.configure_mock(unstored_bytes=unstored_bytes, last_rewritten_bytes=50 * MIB)
     space.start, space._start = Mock(), lambda: started.append(True)
     for _ in range(reclaimer.WINDOW_CHECKS):
         space._check()

@@ -6,11 +6,9 @@ from typing import Any
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import AuthDocument, apply_change
-from fastkv.model.capabilities import capabilities_of
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins
 from fastkv.service.rate_limits import RateLimiterRegistry
-from fastkv.version import PROTOCOL_VERSION
 
 PASSWORD = "geheim: ü"
 HASH = hash_password(PASSWORD)
@@ -33,10 +31,11 @@ def known_users(*changes: dict[str, Any]) -> AuthDocument:
     return access
 
 
-def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
+def made(access: AuthDocument, now_ms: int = 0, *, watches=None, wake=None) -> Authenticator:
     time = SimpleNamespace(now_ms=now_ms, unix_ms=now_ms)
-    node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=time)
-    node.ingress = SimpleNamespace(table=SimpleNamespace(logins={}))
-    node.capabilities = capabilities_of(PROTOCOL_VERSION)
-    logins = Logins(node, None, 3600)
-    return Authenticator(node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True))
+    node = SimpleNamespace(leader="node-1")
+    logins = Logins(node, SimpleNamespace(logins={}), time, None, 3600)
+    return Authenticator(
+        node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True),
+        guard=Guard(access), time=time, watches=watches, submit=None, wake=wake,
+    )  # fmt: skip

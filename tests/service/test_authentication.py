@@ -4,7 +4,6 @@ import asyncio
 import hashlib
 from base64 import b64encode
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from argon2 import PasswordHasher
@@ -32,7 +31,7 @@ def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -
     async def scenario() -> None:
         users = made(AuthDocument())
         assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.NO_USERS)
-        users._node.guard.is_settled = False
+        users._guard.is_settled = False
         assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.USERS_NOT_LOADED)
         users.close()
 
@@ -45,7 +44,7 @@ def test_a_restarted_node_does_not_reject_credentials_that_may_be_in_its_log(mon
 
     async def scenario() -> None:
         users = made(known_users())
-        monkeypatch.setattr(users._node.guard, "has_replayed", False)
+        monkeypatch.setattr(users._guard, "has_replayed", False)
         for credentials, certificate_name in (basic("bob", "new"), ""), ("Bearer new.token", ""), ("", "bob"):
             assert await ask(users, credentials, certificate_name) == (None, authentication.USERS_NOT_LOADED)
         assert (await ask(users))[1].startswith("authentication required")
@@ -105,7 +104,7 @@ def test_a_password_that_is_removed_during_its_check_is_refused(monkeypatch: pyt
     async def scenario() -> None:
         asking = [asyncio.create_task(ask(users, basic("web", password))) for password in ("old", "new")]
         await asyncio.sleep(0)
-        users._node.guard.document = AuthDocument({"web": User((new,))}).encode()  # type: ignore[misc]
+        users._guard.document = AuthDocument({"web": User((new,))}).encode()  # type: ignore[misc]
         users.reload()
         refused, (caller, reason) = await asyncio.gather(*asking)
         assert (refused, caller.name, reason) == ((None, BAD_PASSWORD), "web", "")
@@ -139,14 +138,13 @@ def test_a_token_also_expires_for_authenticated_connections() -> None:
     token = {"set": "token", "name": "t1", "user": "alice", "sha256": hash_token("s3cret"), "ends_ms": 1000}
 
     async def scenario() -> None:
-        users, woken, closed = made(known_users(token), 999), asyncio.Event(), asyncio.Event()
-        node: Any = users._node
-        node.watches, node.ingress = SimpleNamespace(close=closed.set), SimpleNamespace(request_wake=woken.set)
+        woken, closed = asyncio.Event(), asyncio.Event()
+        users = made(known_users(token), 999, watches=SimpleNamespace(close=closed.set), wake=woken.set)
         (bearer, _), user = await ask(users, "Bearer t1.s3cret"), users.caller_for("alice")
         assert bearer is not None
         assert user is not None
         assert bearer.has_permission("log")
-        node.time.unix_ms = 1000
+        users._time.unix_ms = 1000
         await woken.wait()
         assert (bearer.has_permission("log"), user.has_permission("log"), closed.is_set()) == (False, True, True)
 
@@ -175,7 +173,7 @@ def test_a_cluster_without_users_takes_the_first_from_its_operator() -> None:
         assert founder is not None
         assert founder.has_permission("users")
         assert not founder.has_permission("members")
-        users._node.guard.document = known_users().encode()  # type: ignore[misc]
+        users._guard.document = known_users().encode()  # type: ignore[misc]
         users.reload()
         assert not founder.has_permission("users"), "the first was the last, on an open connection, too"
 

@@ -175,14 +175,17 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
 
 def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     """Build the layers above a node. Call it on the process's event loop."""
-    plan = process.world.plan
+    plan, node = process.world.plan, process.node
     limits = Limits(request_timeout_ms=4 * plan.patience * plan.election_us // MS, memory_bytes=1 << 30)
     address = NodeAddress(HostPort(process.node_id, 9001), HostPort(process.node_id, 8081))
     cluster = ClusterSettings(name=process.world.name, nodes={process.node_id: address})
     settings = ServerSettings(redis_pop_recovery=plan.recovers_pops)
     config = NodeConfig(process.node_id, cluster, server=settings, limits=limits)
-    service = NodeService(config, process.node, StatusSources(), process.links, connect=partial(ShardLink, process))
-    server = RedisServer(config, process.node, service)
+    service = NodeService(config, node, StatusSources(), process.links, connect=partial(ShardLink, process))
+    server = RedisServer(
+        config, service, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
+        engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers,
+    )  # fmt: skip
     if Feature.SENTINELS in plan.features:
         server.failover.start()
     return service, server

@@ -14,11 +14,13 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
+from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.tls_relay import TlsRelay
 from fastkv.errors import DamagedStore
+from fastkv.kv.checkpointer import Checkpointer
 from fastkv.kv.store import StoreFull
-from fastkv.node import Node
+from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.storage.lmdb.backup_stream import Encoder, LmdbStream, StreamAborted, StreamInfo
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_request, encode_backup_offer
@@ -52,9 +54,11 @@ class _PendingBackup:
 class BackupServer:
     """Serves the backups of one node. Runs on its event loop."""
 
-    def __init__(self, node: Node, store: LmdbStore, *, bytes_per_s: int, max_concurrent: int) -> None:
-        self._node = node
-        self._store = store
+    def __init__(
+        self, ingress: Ingress, time: ClusterTime, checkpointer: Checkpointer, store: LmdbStore,
+        *, bytes_per_s: int, max_concurrent: int,
+    ) -> None:  # fmt: skip
+        self._ingress, self._time, self._checkpointer, self._store = ingress, time, checkpointer, store
         self._bytes_per_s = bytes_per_s
         self._max_concurrent = max_concurrent
         self._pending: dict[object, _PendingBackup] = {}
@@ -118,7 +122,7 @@ class BackupServer:
     @property
     def time_lag_ms(self) -> int:
         """The lag of the cluster time that a backup's trailer records."""
-        return self._node.time.recorded_lag_ms
+        return self._time.recorded_lag_ms
 
     def on_disconnect(self, client: object) -> None:
         """Discard the client's pending backup."""
@@ -144,8 +148,8 @@ class BackupServer:
             deliver(status, text or status_message(status))
 
         def confirmed() -> None:
-            self._node.machine.checkpointer.flush(durable)
-            self._node.ingress.request_wake()
+            self._checkpointer.flush(durable)
+            self._ingress.request_wake()
 
         def durable(error: BaseException | None) -> None:
             if error is not None:
@@ -163,12 +167,12 @@ class BackupServer:
                 stream.on_end = lambda error: self._on_stream_end(client, stream, error)
                 deliver(Status.OK, _offer(stream.info))
 
-        ingress = self._node.ingress
+        ingress = self._ingress
         if ingress.refuse_reads and not (is_superseded and ingress.refuse_reads == Status.NO_LEADER):
             fail(ingress.refuse_reads)
         elif request.stale:
             confirmed()
-        elif self._node.time.is_standby:        # it holds reads until it takes over
+        elif self._time.is_standby:        # it holds reads until it takes over
             fail(Status.CHANGE_REFUSED, STANDBY_REFUSAL)
         else:
             ingress.add_read_task(confirmed, fail)

@@ -50,7 +50,7 @@ class RangeDeletions:
     async def _delete_on_others(
         self, identity: Identity, body: bytes, db: int, here: WriteResult, reply: Reply
     ) -> None:
-        command, name = decode_command(Kind.ENTRY_DELETE_RANGE, body), self._service.shards.local.name
+        command, name = decode_command(Kind.ENTRY_DELETE_RANGE, body), self._service.local_shard.name
         keys = DeleteRange(command.key, command.value, db)
         # An idempotency key may be replayed after the response, and a new scan would then find newer keys.
         may_be_replayed = command.session is not None and command.session[0] & IS_IDEMPOTENCY_KEY

@@ -16,11 +16,11 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role, is_resp
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.frontend.replies import status_message
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox, status_message
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
 from fastkv.api.binary.http_requests import HttpRequests, is_http
-from fastkv.api.binary.peer_frames import BatchTracing, PeerFrames
 from fastkv.api.binary.range_deletions import RangeDeletions
 from fastkv.api.binary.trial_requests import TrialRequests
 from fastkv.api.binary.watches import BinaryWatches
@@ -31,7 +31,9 @@ from fastkv.net.certificates import common_name, is_any_node
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import is_operator, network_of
 from fastkv.net.tls import NodeTls
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.cluster.versions import VersionTracker
+from fastkv.node.peers import Peers
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
 from fastkv.service.cross_shard.identity import VOUCHED, Identity
 from fastkv.service.node_service import NodeService
@@ -77,27 +79,30 @@ class BinaryServer:
     """Accepts clients and peers on one port, and passes Redis connections to `redis`, and forwarded HTTP requests to
     `http`.
 
-    `on_peer` is called when a peer has connected to this node.
+    `on_peer` is called when a peer has connected to this node, and `on_peer_frame` with each frame that it sends.
     """
 
     def __init__(
         self,
         config: NodeConfig,
-        node: Node,
         service: NodeService,
         backups: BackupServer,
         redis: RedisServer,
         http: HttpServer,
         *,
+        node: NodeState,
+        ingress: Ingress,
+        outbox: Outbox,
+        peers: Peers,
+        versions: VersionTracker,
         directory: DataDirectory,
         on_peer: Callable[[str], None],
-        on_fatal: Callable[[BaseException], None],
-        tracing: BatchTracing | None = None,
+        on_peer_frame: Callable[[str, int, int, int, bytes, bool], None],
         encryption: NodeTls | None = None,
     ) -> None:
         self._config = config
         self.receive_budget = redis.receive_budget
-        self._node = node
+        self._node, self._ingress, self._outbox, self._peers, self._versions = node, ingress, outbox, peers, versions
         self._service = service
         self._backups = backups
         self._redis = redis
@@ -109,14 +114,13 @@ class BinaryServer:
         self._limit = redis.limit
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
-        self._watches = BinaryWatches(service.encoded, node.ingress.request_wake)
+        self._watches = BinaryWatches(service.encoded, ingress.request_wake)
         self._range_deletions = RangeDeletions(service)
-        self._http_requests = HttpRequests(http, node.ingress.request_wake)
+        self._http_requests = HttpRequests(http, ingress.request_wake)
         self.trial_requests = TrialRequests(service.trial)
         self._identities: dict[BinaryConnection, Identity] = {}
         """Of the clients for which this node acts on other shards too; see `range_deletions`."""
-        frames = PeerFrames(node, service, tracing, self._drop_peer, on_fatal)
-        self.peer_frame, self.peer_bytes = frames.handle, frames.received_bytes
+        self.peer_frame = on_peer_frame
         self.connections: set[BinaryConnection] = set()
 
     async def start(self, host: str, port: int) -> None:
@@ -131,7 +135,7 @@ class BinaryServer:
 
     def drop_removed(self) -> None:
         """Notify and disconnect removed nodes. They no longer receive the log, so they cannot learn it from there."""
-        removed = self._node.peers.removed_disks()
+        removed = self._peers.removed_disks()
         for connection, disk in list(self._disks.items()):
             if disk in removed:
                 connection.close_with_error(Status.REMOVED, f"{connection.peer_id} {JUST_REMOVED}")
@@ -178,8 +182,8 @@ class BinaryServer:
     def _create_connection(self) -> BinaryConnection:
         limits = self._config.limits
         return BinaryConnection(
-            self._node.outbox,
-            self._node.ingress,
+            self._outbox,
+            self._ingress,
             self,
             hello_limit_bytes=limits.hello_bytes,
             output_limit_bytes=limits.output_bytes,
@@ -232,7 +236,7 @@ class BinaryServer:
             connection.close_with_error(Status.INVALID_REQUEST, f"invalid HELLO: {error}")
             return
         cluster = self._config.cluster.name
-        version, refusal = negotiate_version(hello, self._node.versions.newest, self._node.versions.in_log)
+        version, refusal = negotiate_version(hello, self._versions.newest, self._versions.in_log)
         if not version:
             connection.close_with_error(Status.UNSUPPORTED_VERSION, refusal)
         elif hello.cluster != cluster and (hello.cluster or hello.role in PEER_ROLES):
@@ -278,7 +282,7 @@ class BinaryServer:
 
     def _is_other_shard(self, connection: BinaryConnection) -> bool:
         """Return whether the other side has the certificate of a node of another shard."""
-        secured, others = connection.ssl_object, self._service.shards.topology.others
+        secured, others = connection.ssl_object, self._service.topology.others
         return secured is not None and any(is_any_node(secured, shard.name) for shard in others)
 
     def _admit(self, connection: BinaryConnection) -> bool:
@@ -309,18 +313,18 @@ class BinaryServer:
         if own.restored:
             cause = f"{hello.id} was restored from a different backup or to a different point in time than this node"
             return f"{cause}: {remedy}"
-        if own.joins or self._node.peers.meet_restored(hello.id, hello.disk) or self._config.cluster.join:
+        if own.joins or self._peers.meet_restored(hello.id, hello.disk) or self._config.cluster.join:
             return ""
         return f"{hello.id} was restored from a backup, but this node was not restored and has other data: {remedy}"
 
     def _check_peer(self, hello: Hello) -> tuple[int, str]:
         """Return whether a peer is of this cluster, and the member that it claims to be, as a status and a message."""
-        status, text = self._node.peers.meet(hello.id, hello.disk, hello.address, hello.introduction)
+        status, text = self._peers.meet(hello.id, hello.disk, hello.address, hello.introduction)
         if status != Status.OK:
             return status, text
         if mismatch := self._restore_mismatch(hello):
             return Status.WRONG_CLUSTER, mismatch
-        return self._node.peers.handle_hello(hello.id, hello.disk, hello.address)
+        return self._peers.handle_hello(hello.id, hello.disk, hello.address)
 
     def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:
@@ -328,7 +332,7 @@ class BinaryServer:
             if status != Status.OK:
                 connection.close_with_error(status, text)
                 return
-            self._drop_peer(hello.id)       # only the newest link from a node is kept
+            self.drop_peer(hello.id)       # only the newest link from a node is kept
         self._disks[connection] = hello.disk
         self._limit.remove(connection)
         self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)
@@ -339,7 +343,7 @@ class BinaryServer:
         self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller
     ) -> None:
         """Assign the connection its role and reply to its HELLO."""
-        limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
+        limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._versions.newest
         self._cancel_hello_timer(connection)
         # The log may hold entries from before this node's limit was lowered, until the cluster has agreed on it.
         agreed_bytes = self._node.request_limits.entry_bytes + max(limits.peer_frame_bytes // 2, PEER_BATCH_BYTES)
@@ -377,7 +381,7 @@ class BinaryServer:
 
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         """Handle a client request that bypasses the ingress, which has checked `db`."""
-        received_us = self._node.outbox.stats.now_us
+        received_us = self._service.stats.now_us
         if is_http(opcode, body):
             self._http_requests.handle_request(connection, opcode, request_id, body)
             return
@@ -416,7 +420,7 @@ class BinaryServer:
             self._reply(connection, request_id, opcode, Status.UNKNOWN_OPCODE, f"unknown opcode {opcode:#x}".encode())
 
     def _delete_range(self, connection: BinaryConnection, request_id: int, body: bytes, db: int) -> None:
-        received_us = self._node.outbox.stats.now_us
+        received_us = self._service.stats.now_us
 
         def reply(status: int, flags: int, payload: bytes) -> None:
             self._reply(connection, request_id, Opcode.DELETE_RANGE, status, payload, received_us, flags)
@@ -424,7 +428,7 @@ class BinaryServer:
         self._range_deletions.handle_request(connection.caller, self._identities.get(connection), body, db, reply)
 
     def _admin(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
-        received_us = self._node.outbox.stats.now_us
+        received_us = self._service.stats.now_us
 
         def deliver(status: int, response: dict[str, Any]) -> None:
             self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(response), received_us)
@@ -448,12 +452,12 @@ class BinaryServer:
             deliver(Status.OVERLOADED, {"error": status_message(Status.OVERLOADED).decode()})
 
     def _leases(self, connection: BinaryConnection, request_id: int, body: bytes, db: int) -> None:
-        received_us = self._node.outbox.stats.now_us
+        received_us = self._service.stats.now_us
 
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status == Status.OK and len(payload) > MAX_COPIED_BYTES:
                 connection.reply_uncopied(request_id, Opcode.LEASES, payload, received_us)
-                self._node.ingress.request_wake()
+                self._ingress.request_wake()
             else:
                 self._reply(connection, request_id, Opcode.LEASES, status, payload, received_us)
 
@@ -472,7 +476,7 @@ class BinaryServer:
             self._reply(connection, request_id, Opcode.LOG, Status.OK, response)
 
     def _backup(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
-        received_us = self._node.outbox.stats.now_us
+        received_us = self._service.stats.now_us
 
         def deliver(status: int, response: bytes) -> None:
             self._reply(connection, request_id, Opcode.BACKUP, status, response, received_us)
@@ -495,7 +499,7 @@ class BinaryServer:
         flags: int = 0,
     ) -> None:
         connection.reply(request_id, opcode, status, flags, body, received_us)
-        self._node.ingress.request_wake()
+        self._ingress.request_wake()
 
     def _is_linked(self, hello: Hello) -> bool:
         """Return whether the same node, with the same data directory, is already connected."""
@@ -504,7 +508,8 @@ class BinaryServer:
             for connection, disk in self._disks.items()
         )
 
-    def _drop_peer(self, node_id: str) -> None:
+    def drop_peer(self, node_id: str) -> None:
+        """Close the connections that a peer has opened."""
         for connection in list(self.connections):
             if connection.role == Role.PEER and connection.peer_id == node_id:
                 connection.abort()

@@ -138,7 +138,7 @@ def handlers(context: Context) -> dict[str, Handler]:
     def status(call: Call, request: Any) -> None:
         response = pb.AuthStatusResponse(
             header=context.header(), enabled=service.auth_enabled,
-            authRevision=context.endpoint.ingress.table.auth.version,
+            authRevision=context.service.table.auth.version,
         )  # fmt: skip
         call.respond(response.SerializeToString())
 

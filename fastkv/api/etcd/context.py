@@ -7,6 +7,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
+from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.etcd.range_queue import RangeQueue
@@ -26,6 +27,7 @@ class Context:
     service: NodeService
     backups: BackupServer
     endpoint: Endpoint
+    ingress: Ingress
     on_stop: list[Callable[[], object]] = field(default_factory=list)
     """Called before the node ends all streams to shut down."""
     range_queue: RangeQueue = field(init=False)
@@ -40,13 +42,13 @@ class Context:
         return pb.ResponseHeader(
             cluster_id=endpoint.cluster_id,
             member_id=endpoint.member_id,
-            revision=endpoint.ingress.table.revision if revision is None else revision,
+            revision=self.service.table.revision if revision is None else revision,
             raft_term=endpoint.term,
         )
 
     def lacks(self, revision: int = 0) -> bool:
         """Return whether this node has yet to apply a revision, or one that it has acknowledged, unlike etcd."""
-        return max(revision, self.endpoint.answered_revision) > self.endpoint.ingress.table.revision
+        return max(revision, self.endpoint.answered_revision) > self.service.table.revision
 
     def after_catching_up(self, handle: Callable[[Call, Any], object]) -> Callable[[Call, Any], None]:
         """Return a function that calls `handle` once this node has the acknowledged writes, if it can get them."""

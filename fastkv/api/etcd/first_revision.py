@@ -5,6 +5,7 @@ from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Endpoint
+from fastkv._core.state.apply import Table
 from fastkv.api.etcd.schema import METHODS
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.results import Failure, WriteResult
@@ -17,9 +18,8 @@ MAX_HELD_BYTES = 32 << 20
 class FirstRevision:
     """Proposes the first revision, and holds the messages of all calls except health checks until it is applied."""
 
-    def __init__(self, kv: KeyValueService, endpoint: Endpoint) -> None:
-        self._kv = kv
-        self._endpoint = endpoint
+    def __init__(self, kv: KeyValueService, table: Table, endpoint: Endpoint) -> None:
+        self._kv, self._table, self._endpoint = kv, table, endpoint
         self._held: list[tuple[Call, bytes | None]] = []
         """In order of arrival. None stands for the end of a call's messages."""
         self._held_bytes = 0
@@ -29,7 +29,7 @@ class FirstRevision:
         """Advance the revision if it is 0, retrying until that succeeds."""
         if self._stopped:
             return
-        if self._endpoint.ingress.table.revision:
+        if self._table.revision:
             self._release()
         else:
             self._endpoint.hold = self._hold
@@ -47,7 +47,7 @@ class FirstRevision:
             self._kv.confirm(self._on_confirmed)
 
     def _on_confirmed(self, failure: Failure | None) -> None:
-        if failure is None or self._endpoint.ingress.table.revision:
+        if failure is None or self._table.revision:
             self.start()
             return
         # The held calls were not executed, whatever became of the proposal.

@@ -57,8 +57,8 @@ class _HashJob:
         return self._reader.nbytes if self._reader else 0
 
     def _run(self, context: Context, revision: int) -> Steps[bytes | None]:
-        readers, ingress, header = context.service.scans.ranges, context.endpoint.ingress, context.header()
-        response = pb.HashKVResponse(header=header, compact_revision=ingress.table.compact_revision or -1)
+        readers, ingress, header = context.service.ranges, context.ingress, context.header()
+        response = pb.HashKVResponse(header=header, compact_revision=context.service.table.compact_revision or -1)
         response.hash_revision = revision if revision > 0 else header.revision
         try:
             reader = self._reader = readers.open(b"", b"", response.hash_revision)

@@ -114,7 +114,7 @@ class RangeQueue:
         if span is None:
             self._ready.append(job)
         else:
-            self._service.scans.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
+            self._service.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
 
     def _wait_for_client(self, job: Job) -> None:
         """Resume a job once its client has read what was sent, or has gone. Fail its call if it stops reading."""

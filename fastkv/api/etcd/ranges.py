@@ -154,7 +154,7 @@ class _RangeJob:
         return self._out.tell() + self._sorted.nbytes + reader_bytes + self.call.unsent_bytes()
 
     def _run(self, context: Context, end: bytes) -> Steps[bytes | None]:
-        request, readers, ingress = self._request, context.service.scans.ranges, context.endpoint.ingress
+        request, readers, ingress = self._request, context.service.ranges, context.ingress
         header = context.header()
         reader, more = None, False
         try:

@@ -148,8 +148,8 @@ class EtcdServer:
         self.endpoint = Endpoint(ingress, outbox, error_of, message_limit_bytes=config.limits.client_frame_bytes)
         self.endpoint.cluster_id = numeric_id(config.cluster.name)
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
-        self._first_revision = FirstRevision(service.kv, self.endpoint)
-        self.context = Context(service, backups, self.endpoint)
+        self._first_revision = FirstRevision(service.kv, service.table, self.endpoint)
+        self.context = Context(service, backups, self.endpoint, ingress)
         self.gateway = Gateway(self.context, http_budget)
         self.http_handler = Http2Handler(self.gateway)
         for module in SERVICES:
@@ -171,7 +171,7 @@ class EtcdServer:
     def _follow_sharding(self) -> None:
         """Refuse the methods on keys while the cluster is sharded, and end their streams."""
         self.endpoint.handlers.update(self._handlers)
-        if self._service.shards.local.slots is not None:
+        if self._service.local_shard.slots is not None:
             paths = [path for path in self._handlers if unimplemented.needs_one_revision(path.decode())]
             refused = [self.endpoint.handlers.pop(path) for path in paths]
             for call in [*self._open_calls(), *self.gateway.streams]:

@@ -78,7 +78,7 @@ async def _change(plan: Callable[[AuthDocument, Any], Change], requests: Request
         change = plan(await _read(requests), message)
         if change is None:
             break
-        version = requests.context.endpoint.ingress.table.auth.version
+        version = requests.context.service.table.auth.version
         status, reply = await admin.submit(requests, {"do": "rules", **change, "if_version": version})
         is_outdated = status == Status.OVERLOADED or reply.get("error") == CONCURRENT_CHANGE
         if not is_outdated or attempt == MAX_ATTEMPTS:

@@ -205,7 +205,7 @@ class WatchStream:
 
     @property
     def _table(self) -> Any:
-        return self._context.endpoint.ingress.table
+        return self._context.service.table
 
     @property
     def _is_blocked(self) -> bool:

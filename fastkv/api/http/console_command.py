@@ -54,7 +54,7 @@ def run(context: Context, request: Request) -> None:
         return
 
     def respond(request: Request, reply: bytes | FastKVError) -> None:
-        slots = context.service.shards.local.slots
+        slots = context.service.local_shard.slots
         if isinstance(reply, FastKVError) or not reply:
             request.fail(error_from_status(Status.OUTCOME_UNKNOWN, b"the node has ended the command without a reply"))
         elif reply.startswith(b"-MOVED ") and has_slot and slots is not None and slots.status(slot) != Status.OK:

@@ -50,13 +50,13 @@ def delete_prefix(context: Context, request: Request) -> None:
     def done(request: Request, result: WriteResult | Failure) -> None:
         deletion = RangeDeletion(keys, once, Fallback.EACH_KEY if once is None else Fallback.REFUSE)
         if isinstance(result, WriteResult) and result.is_partial:
-            deletion.tally_of(service.shards.local.name).add_atomic(result)
+            deletion.tally_of(service.local_shard.name).add_atomic(result)
             _delete_on_all_shards(context, request, deletion)
         elif isinstance(result, WriteResult):
             request.respond_json(200, {"deleted": result.number, "revision": result.revision})
         elif result.status != Status.TOO_MANY_KEYS or once is not None:
             request.fail(write_error(request, result))
-        elif service.shards.local.slots is not None and slot_of_range(keys.start, keys.end) is None:
+        elif service.local_shard.slots is not None and slot_of_range(keys.start, keys.end) is None:
             _delete_on_all_shards(context, request, deletion)
         else:
             _delete_each_key(context, request, keys, Tally(in_parts=True))
@@ -80,7 +80,7 @@ def _delete_each_key(context: Context, request: Request, keys: DeleteRange, tall
 
 def _delete_on_all_shards(context: Context, request: Request, deletion: RangeDeletion) -> None:
     work = context.service.cross_shard.delete(identity_of(request), deletion)
-    spawn(context, request, work, partial(_respond_for_shards, deletion, context.service.shards.local.name))
+    spawn(context, request, work, partial(_respond_for_shards, deletion, context.service.local_shard.name))
 
 
 def _respond_for_shards(deletion: RangeDeletion, own_name: str, request: Request, error: FastKVError | None) -> None:

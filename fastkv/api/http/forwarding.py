@@ -61,7 +61,7 @@ def forward_if_named(context: Context, request: Request, params: Params) -> bool
     """Forward a request whose parameter `shard` names another shard, and return whether that is the case."""
     service = context.service
     name = excerpt(params.text("shard"), MAX_SHARD_NAME_CHARS)
-    if not name or name == service.shards.local.name:
+    if not name or name == service.local_shard.name:
         return False
     if request.is_forwarded or not service.cross_shard.knows(name):
         raise HttpError(404, "NOT_FOUND", f"shard {name!r} not found; GET /cluster/overview lists the shards")
@@ -167,7 +167,7 @@ class Forwarding:
                 deadline = min(deadline, clock() + self._patience_s)
                 if clock() >= deadline:
                     raise
-            await self._service.shards.topology.wait_for_news(RETRY_S)
+            await self._service.topology.wait_for_news(RETRY_S)
 
     async def _send(self) -> None:
         request = self._request

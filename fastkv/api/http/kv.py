@@ -66,7 +66,7 @@ def put(context: Context, request: Request) -> None:
 
 
 def _require_key(context: Context, request: Request) -> None:
-    if context.service.shards.topology.others:      # the cheapest test for a cluster without shards
+    if context.service.topology.others:      # the cheapest test for a cluster without shards
         require_slot(context, request.key)
 
 

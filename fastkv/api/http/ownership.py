@@ -13,7 +13,7 @@ from fastkv.model.shard_map import slot_of_range
 
 def require_slot(context: Context, start: bytes, end: bytes | None = None) -> None:
     """Raise MOVED if the key `start`, or the whole range up to `end`, is in a slot that this shard does not serve."""
-    slots = context.service.shards.local.slots
+    slots = context.service.local_shard.slots
     if slots is None or slots.is_standby or slots.is_restored or slots.serves(start):
         return
     if (slot := slot_of_range(start, end)) is not None:

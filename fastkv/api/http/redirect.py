@@ -32,7 +32,7 @@ def redirect(service: NodeService, request: Request, error: HttpError) -> None:
 
 def coverage(service: NodeService, start: bytes, end: bytes) -> dict[str, object]:
     """Return the fields `shard` and `partial` if other shards may have keys in this range too."""
-    local = service.shards.local
+    local = service.local_shard
     if local.slots is None or not local.slots.is_partial or slot_of_range(start, end) is not None:
         return {}
     return {"shard": local.name, "partial": True}

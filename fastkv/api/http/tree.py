@@ -78,7 +78,7 @@ class Search:
             keys = self._service.scans.search(self.db, self._end, self._pattern, self._key_type, part_s)
             body, rest = await work(keys, max(self._start, self._position))
             if keys.is_served is not None:
-                body |= {"shard": self._service.shards.local.name, "partial": True}
+                body |= {"shard": self._service.local_shard.name, "partial": True}
             request.respond_json(200, body if rest is None else body | json_fields(next=rest), headers=NO_STORE)
         except HttpError as error:
             request.fail(error)

@@ -59,7 +59,7 @@ def _execute(context: Context, request: Request, db: int) -> Incremental[None]:
 def _parse(context: Context, request: Request) -> Incremental[Document]:
     max_steps = step_limit(context.limits.request_memory_bytes)
     document = yield from parse_body(parse_json(request.body), context.limits.value_bytes, max_steps)
-    if context.service.shards.topology.others and (keys := _first_keys(document)) is not None:
+    if context.service.topology.others and (keys := _first_keys(document)) is not None:
         require_slot(context, *keys)
     return document
 

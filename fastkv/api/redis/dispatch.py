@@ -179,7 +179,7 @@ def _check_allowed(session: Session, command: Command) -> None:
         raise CommandError("NOAUTH Authentication required.", "UNAUTHENTICATED")
     if command.remedy:
         raise CommandError(f"ERR {' is '.join(command.documentation)}")
-    if command.topic == "sentinel" and session.service.shards.local.slots is not None:
+    if command.topic == "sentinel" and session.service.local_shard.slots is not None:
         raise CommandError("ERR this cluster is sharded, so it has no single master; use a Redis Cluster client")
     if session.subscriber.is_restricted and not command.while_subscribed:
         raise CommandError(f"ERR Can't execute '{command.name}': {SUBSCRIBER_MODE_ERROR}")

@@ -30,7 +30,7 @@ def _may_write(session: Session, command: Command, arguments: Sequence[bytes]) -
         case "eval":
             return not declares_no_writes(arguments[1])
         case "evalsha":
-            return not declares_no_writes(session.service.commands.scripts.source(arguments[1]) or b"")
+            return not declares_no_writes(session.service.scripts.source(arguments[1]) or b"")
         case "function":
             return arguments[1].lower() not in (b"dump", b"help", b"kill", b"list", b"stats")
         case "pfcount":     # as in Redis, where it stores its result

@@ -9,10 +9,13 @@ from functools import partial
 from typing import Any
 
 from fastkv._core.codes import Status
+from fastkv._core.frontend.replies import Outbox
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv._core.redis.connection.client_state import FastPath
+from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.connection.redis_connection import RedisConnection
+from fastkv._core.redis.engine import Engine
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
@@ -38,7 +41,10 @@ from fastkv.config import NodeConfig, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.peers import Peers
+from fastkv.node.redis.command_path import CommandPath
+from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.rdb.target import parse_target
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import ANONYMOUS, Caller, Guest
@@ -80,9 +86,15 @@ class RedisServer:
     def __init__(
         self,
         config: NodeConfig,
-        node: Node,
         service: NodeService,
         *,
+        node: NodeState,
+        outbox: Outbox,
+        ingress: CommandIngress,
+        path: CommandPath,
+        engine: Engine,
+        pop_recovery: PopRecovery,
+        peers: Peers,
         encryption: NodeTls | None = None,
         backups: BackupServer | None = None,
     ) -> None:
@@ -91,22 +103,22 @@ class RedisServer:
         self._config = config
         self.receive_budget = ReceiveBudget.of(config.limits)
         """Shared with the other protocols that authenticate a client before it may send a large request."""
-        self._node = node
+        self._node, self._outbox, self._ingress, self._path, self._peers = node, outbox, ingress, path, peers
         self._delayed_s = 0.0
         self._service = service
         self._clients = ClientRegistry(service, backups, self._observe_all)
-        self._clients.service.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
-        node.commands.engine.cursors.on_issue = partial(service.publish, CURSOR_CHANNEL)
-        service.commands.scripts.server_commands = ScriptCalls(self._clients).execute
+        self._clients.service.internal_channels[CURSOR_CHANNEL] = engine.cursors.remember
+        engine.cursors.on_issue = partial(service.publish, CURSOR_CHANNEL)
+        service.scripts.server_commands = ScriptCalls(self._clients).execute
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
-        service.shards.local.list_nodes = partial(list_endpoints, self._clients)
+        service.local_shard.list_nodes = partial(list_endpoints, self._clients)
         self._slot_follower = SlotFollower(self._clients)
         service.shards.on_change.append(self._slot_follower)
         self.failover = FailoverMonitor(self._clients, self._disconnect)
         self._clients.masters.on_report_changed = self._on_report_changed
-        node.peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
-        self.pops, self.block = PopDeliveries(node.pop_recovery, config), node.commands.block
-        node.commands.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
+        peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
+        self.pops, self.block = PopDeliveries(pop_recovery, config), path.block
+        path.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
         self._encryption = encryption
@@ -199,7 +211,7 @@ class RedisServer:
 
     async def settle_pops(self) -> None:
         """Wait until no popped elements are kept for this node, or the leader would return even delivered ones."""
-        while self._tasks or self._node.commands.has_batches or self.pops.busy:  # noqa: ASYNC110
+        while self._tasks or self._path.has_batches or self.pops.busy:  # noqa: ASYNC110
             await asyncio.sleep(CLOSE_POLL_S)
         await self.pops.wait_for_peers()
 
@@ -225,7 +237,7 @@ class RedisServer:
             await listener.wait_closed()
 
     def _create_connection(self) -> RedisConnection:
-        return RedisConnection(self._node.outbox, self._node.commands.ingress, self, self._config)
+        return RedisConnection(self._outbox, self._ingress, self, self._config)
 
     # -- connection callbacks ----------------------------------------------------------------------------------------
 
@@ -413,7 +425,7 @@ class RedisServer:
             finish(reply)
 
     def _on_report_changed(self) -> None:
-        self._node.peers.broadcast_status_soon()
+        self._peers.broadcast_status_soon()
         self._service.shards.expire_description()
         self.failover.check_soon()
 

@@ -62,7 +62,7 @@ class ClientRegistry:
         self.started_at = time.monotonic()
         self.channels = PubSubRegistry(service.config.limits.subscriber_bytes)
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
-        service.commands.scripts.budget_bytes = budget.share(16)
+        service.scripts.budget_bytes = budget.share(16)
         self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32))
         self.counts.on_counted = service.gaps.note_left_out
         service.gaps.on_gap = self.channels.close_listeners
@@ -74,7 +74,7 @@ class ClientRegistry:
         """Whether the node is stopping, but others may still send clients to it as their primary."""
         self.may_spublish = asyncio.Event()
         """Cleared while the subscribers of this shard's channels may still listen at the source of its split."""
-        self.denials = DenialLog(service.diagnostics.settings)
+        self.denials = DenialLog(service.settings)
         self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
@@ -84,9 +84,9 @@ class ClientRegistry:
         self.scripts, self.backups = ScriptSharing(service), backups
         service.on_published = self.channels.deliver_received
         self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor)
-        self.stats = CommandStats(service.commands.stats)
-        for slow in (service.commands.activity.slow, self.stats.sessions.slow):
-            service.diagnostics.slow_log.connect(slow, partial(log_slow_command, service))
+        self.stats = CommandStats(service.stats)
+        for slow in (service.activity.slow, self.stats.sessions.slow):
+            service.slow_log.connect(slow, partial(log_slow_command, service))
         self.run_id = secrets.token_hex(20)
         self.total_connections = self.rejected_connections = 0
         self.stats_at_reset: dict[tuple[str, str], int] = {}

@@ -52,6 +52,7 @@ from fastkv.wire.members import MemberStatus
 
 Request = dict[str, Any]
 AdminCallback = Callable[[int, dict[str, Any]], None]
+SubmitAdmin = Callable[[Request, AdminCallback], object]
 
 
 @dataclass(slots=True)

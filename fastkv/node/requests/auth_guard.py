@@ -51,6 +51,11 @@ class AuthGuard:
         return self._machine.table.auth.document
 
     @property
+    def version(self) -> int:
+        """The version of `document`."""
+        return self._machine.table.auth.version
+
+    @property
     def is_leader(self) -> bool:
         """Whether this node considers itself the leader."""
         return self._raft.role == LEADER

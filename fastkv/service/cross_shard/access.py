@@ -80,8 +80,8 @@ async def _call[T](begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
 class LocalAccess:
     """This node's own cluster, which need not be a shard."""
 
-    def __init__(self, kv: KeyValueService, shards: ShardService, identity: Identity) -> None:
-        self.name = shards.local.name
+    def __init__(self, kv: KeyValueService, name: str, shards: ShardService, identity: Identity) -> None:
+        self.name = name
         self._kv = kv
         self._shards = shards
         self._caller = identity.caller

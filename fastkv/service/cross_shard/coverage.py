@@ -12,7 +12,8 @@ from typing import Protocol
 from fastkv.errors import CursorExpired, FastKVError, Moved, NoSlots, Unavailable, WrongCluster
 from fastkv.model.shard_map import ALL_SLOTS, Shard, format_slots, resolve
 from fastkv.service.cross_shard.access import Access
-from fastkv.service.shards.service import ShardService
+from fastkv.service.shards.local import LocalShard
+from fastkv.service.shards.topology import Topology
 from fastkv.wire.shards import ACTIVE, RESTORED, STANDBY, UNSHARDED, Description
 
 RETRY_S = 0.05
@@ -33,13 +34,14 @@ class Coverage[T]:
 
     def __init__(
         self,
-        shards: ShardService,
+        local: LocalShard,
+        topology: Topology,
         access_to: Callable[[Shard], Access],
         action: Action[T],
         wanted: int,
         turn: AbstractAsyncContextManager[object] | None = None,
     ) -> None:
-        self._shards = shards
+        self._local, self._topology = local, topology
         self._access_to = access_to
         self._action = action
         self._turn = turn or nullcontext()
@@ -60,13 +62,13 @@ class Coverage[T]:
         if pending := self._pending_slots():
             error = Unavailable(f"timed out waiting for slots {format_slots(pending)}; see `fastkv shard status`")
             owners = [shard.name for shard in self._owners() if shard.slots & pending]
-            self._failures.update(dict.fromkeys(owners or [self._shards.local.name], error))
+            self._failures.update(dict.fromkeys(owners or [self._local.name], error))
         return self._failures
 
     def _owners(self) -> list[Shard]:
-        local = self._shards.local
+        local = self._local
         own = Shard(local.name, ALL_SLOTS) if local.slots is None or local.role == RESTORED else local.describe()[0]
-        return resolve([own, *self._shards.topology.others, *self._learned.values()])
+        return resolve([own, *self._topology.others, *self._learned.values()])
 
     def _pending_slots(self) -> int:
         """Return the slots that are not covered, except those of the shards that have failed."""
@@ -102,7 +104,7 @@ class Coverage[T]:
         found = await access.describe()
         if found.role == RESTORED:
             raise NoSlots
-        local = self._shards.local
+        local = self._local
         ours = local.slots.record.deployment if local.slots else None
         if access.name != local.name and (found.record is None or found.record.deployment != ours):
             raise WrongCluster("the cluster at its addresses is not one of these shards; see `fastkv shard status`")

@@ -18,7 +18,9 @@ from fastkv.service.cross_shard.scan import PageMerge, remaining_range
 from fastkv.service.encoded import may_read
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.results import Page
+from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.service import ShardService
+from fastkv.service.shards.topology import Topology
 from fastkv.wire.requests import Range
 
 MAX_UNMERGED_PAGES = 16
@@ -29,42 +31,43 @@ class CrossShardService:
     """Executes a client's request on each shard, with that client's permissions. Works in an ordinary cluster too."""
 
     def __init__(
-        self, config: NodeConfig, kv: KeyValueService, shards: ShardService, forwarder: Forwarder | None
-    ) -> None:
+        self, config: NodeConfig, kv: KeyValueService, shards: ShardService, local: LocalShard, topology: Topology,
+        forwarder: Forwarder | None,
+    ) -> None:  # fmt: skip
         self._limits = config.limits
         self._kv = kv
-        self._shards = shards
+        self._shards, self._local, self._topology = shards, local, topology
         self._forwarder = forwarder
         self._patience_s = config.limits.request_timeout_ms / 1000
         self._unmerged_pages = asyncio.Semaphore(MAX_UNMERGED_PAGES)
 
     def local_access(self, identity: Identity) -> Access:
         """Return a client's access to this cluster."""
-        return LocalAccess(self._kv, self._shards, identity)
+        return LocalAccess(self._kv, self._local.name, self._shards, identity)
 
     def access(self, identity: Identity, shard: Shard) -> Access:
         """Return a client's access to any shard."""
-        if shard.name == self._shards.local.name:
+        if shard.name == self._local.name:
             return self.local_access(identity)
         return self._remote_access(identity, shard)
 
     def _remote_access(self, identity: Identity, shard: Shard) -> RemoteAccess:
-        return RemoteAccess(self._forwarder, shard.within([self._shards.local.node.sites.own]), identity)
+        return RemoteAccess(self._forwarder, self._topology.in_own_site(shard), identity)
 
     def owner_of(self, slot: int, identity: Identity) -> RemoteAccess:
         """Return a client's access to the other shard that has a slot. Raise Moved if this node knows of none."""
-        for shard in self._shards.topology.nearby:
+        for shard in self._topology.nearby:
             if shard.nodes and shard.owns(slot):
                 return self._remote_access(identity, shard)
         raise Moved(f"this node does not know the shard of slot {slot} yet")
 
     def knows(self, name: str) -> bool:
         """Return whether another shard has this name."""
-        return any(shard.name == name for shard in self._shards.topology.nearby)
+        return any(shard.name == name for shard in self._topology.nearby)
 
     def named(self, name: str, identity: Identity) -> RemoteAccess:
         """Return a client's access to another shard. Raise Unavailable if this node knows none of its nodes."""
-        for shard in self._shards.topology.nearby:
+        for shard in self._topology.nearby:
             if shard.nodes and shard.name == name:
                 return self._remote_access(identity, shard)
         raise Unavailable(f"this node knows no node of shard {name}")
@@ -72,7 +75,7 @@ class CrossShardService:
     async def delete(self, identity: Identity, deletion: RangeDeletion) -> None:
         """Complete a deletion on all shards. Its tallies have the results and the errors."""
         slots = _slots_of_range(deletion.keys.start, deletion.keys.end)
-        coverage = Coverage(self._shards, partial(self.access, identity), deletion, slots)
+        coverage = Coverage(self._local, self._topology, partial(self.access, identity), deletion, slots)
         for name, error in (await coverage.run(self._patience_s)).items():
             deletion.tally_of(name).error = error
 
@@ -85,9 +88,10 @@ class CrossShardService:
         request = replace(request, consistency=Consistency.LINEARIZABLE, limit_bytes=self._limits.scan_page_bytes)
         rest = remaining_range(request)
         slots = 0 if rest is None else _slots_of_range(rest.start, rest.end)
-        shard_count = len(self._shards.topology.others) + 1 if slots == ALL_SLOTS else 1
+        shard_count = len(self._topology.others) + 1 if slots == ALL_SLOTS else 1
         merge = PageMerge(rest or request, shard_count)
-        coverage = Coverage(self._shards, partial(self.access, identity), merge, slots, self._unmerged_pages)
+        access_to = partial(self.access, identity)
+        coverage = Coverage(self._local, self._topology, access_to, merge, slots, self._unmerged_pages)
         for name, error in (await coverage.run(self._patience_s)).items():
             raise type(error)(f"cannot read shard {name}: {error}")
         return merge.page()

@@ -26,10 +26,12 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import action_denied, range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
+from fastkv._core.state.apply import Table
 from fastkv.codec import escape_bytes
 from fastkv.config import NodeConfig
 from fastkv.errors import FastKVError, error_for
-from fastkv.node import Node
+from fastkv.kv.range_reads import RangeReaders
+from fastkv.node import NodeState
 from fastkv.service.diagnostics import hot_keys
 from fastkv.service.diagnostics.fields import Json, integer_field, key_field
 from fastkv.service.diagnostics.key_usage import measure_part
@@ -54,12 +56,14 @@ MAX_SECONDS = 60
 class Diagnostics:
     """One node's diagnostic state, and its access to that of its peers."""
 
-    def __init__(self, config: NodeConfig, node: Node, peers: PeerRequests) -> None:
-        self._config, self._node, self._peers = config, node, peers
+    def __init__(
+        self, config: NodeConfig, node: NodeState, table: Table, ranges: RangeReaders, peers: PeerRequests
+    ) -> None:
+        self._config, self._node, self._table, self._ranges, self._peers = config, node, table, ranges, peers
         self.settings, self.slow_log, self.latency = LiveSettings(config), SlowLog(), LatencyMonitor()
         self.list_clients: Callable[[], Iterable[Json]] = tuple
         self.client_problems: Callable[[], Iterable[str]] = tuple
-        hot = hot_keys.HotKeys(self._node.machine.table)
+        hot = hot_keys.HotKeys(table)
         self.sources: dict[str, Callable[[Json], Json]] = {
             "slowlog": self.slow_log.report,
             "slowlog-reset": self.slow_log.reset,
@@ -141,7 +145,7 @@ class Diagnostics:
         end = min(filter(None, (prefix_end(prefix), key_field(request, "end"))), default=b"")
         if caller.grants is not None and not caller.grants.covers(KeyAccess.READS, start, end, db):
             raise error_for(Status.PERMISSION_DENIED, range_denied(caller, KeyAccess.READS, start, end, db=db).decode())
-        table, ranges = self._node.machine.table, self._node.machine.ranges
+        table, ranges = self._table, self._ranges
         return await measure_part(table, ranges, db, prefix, start, end, _limit_of(request))
 
     async def _hot_keys(self, request: Json) -> Json:

@@ -19,6 +19,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
+from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, FastKVError, Unavailable
 from fastkv.model.shard_map import (
@@ -37,6 +38,7 @@ from fastkv.model.shard_map import (
     resolve,
     upper_half,
 )
+from fastkv.node import NodeState
 from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.remote import Connect, lacking_sites
 from fastkv.service.shards.standby import cancelled
@@ -58,8 +60,10 @@ class Changes:
     """Validates and commits changes. The methods raise FastKVError, or ValueError for an invalid request."""
 
     def __init__(
-        self, local: LocalShard, topology: Topology, users: SharedUsers, sites: SiteCopies, connect: Connect
-    ) -> None:
+        self, node: NodeState, table: Table, local: LocalShard, topology: Topology, users: SharedUsers,
+        sites: SiteCopies, connect: Connect,
+    ) -> None:  # fmt: skip
+        self._node, self._table = node, table
         self._sites = sites
         self._local = local
         self._topology = topology
@@ -135,7 +139,7 @@ class Changes:
         )
 
     def _check_shardable(self, record: ShardRecord) -> None:
-        table = self._local.table
+        table = self._table
         if table.leases.count:
             raise self._refusal("has leases, which a shard cannot have; see `fastkv lease list`")
         if record.own.slots != ALL_SLOTS and table.user_key_count and not record.sweeping:
@@ -163,7 +167,7 @@ class Changes:
             raise self._refusal("still has keys of another shard's slots; see `fastkv shard status`")
         if len(self._topology.others) + 1 >= MAX_SHARDS:
             raise self._refusal(f"is one of {MAX_SHARDS} shards, which is the limit; use larger machines")
-        return replace(record, own=self._local.describe()[0], split=Split(moving, self._local.node.applied_index))
+        return replace(record, own=self._local.describe()[0], split=Split(moving, self._node.applied_index))
 
     async def _release(self, record: ShardRecord, addresses: list[str]) -> ShardRecord:
         """Ask the standby itself, which also shows that this leader will learn of its takeover."""

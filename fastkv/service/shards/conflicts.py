@@ -15,6 +15,8 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv.model.shard_map import Shard, format_slots
+from fastkv.node import NodeState
+from fastkv.node.cluster.sites import Sites
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
@@ -42,8 +44,10 @@ class Conflict(NamedTuple):
 class Conflicts:
     """The conflicts that this node knows."""
 
-    def __init__(self, local: LocalShard, topology: Topology, peers: PeerRequests) -> None:
-        self._local, self._topology, self._peers = local, topology, peers
+    def __init__(
+        self, node: NodeState, sites: Sites, local: LocalShard, topology: Topology, peers: PeerRequests
+    ) -> None:
+        self._node, self._sites, self._local, self._topology, self._peers = node, sites, local, topology, peers
         peers.handlers[NoteClaim] = self._note_claim
         self._since: dict[tuple[str, str], float] = {}
         self.current: list[Conflict] = []
@@ -59,9 +63,9 @@ class Conflicts:
 
     async def _tell_leader(self) -> None:
         """Send the leader the claims that it may lack. A superseded node cannot tell which splits the leader knows."""
-        node, topology = self._local.node, self._topology
+        node, topology = self._node, self._topology
         if (slots := self._local.slots) is not None and self._peers.capabilities_of(node.leader).site_copies:
-            claims = topology.descendants if node.sites.is_superseded else topology.successors
+            claims = topology.descendants if self._sites.is_superseded else topology.successors
             requests = [NoteClaim(encode_claim(slots.record.deployment, each)) for each in claims]
             await asyncio.gather(*(self._peers.ask(node.leader, each) for each in requests))
 
@@ -91,7 +95,7 @@ class Conflicts:
     def _first_hand_claims(self) -> list[Shard]:
         """Return what running shards say about themselves. A node without a leader may have missed a split."""
         local = self._local
-        if local.slots is None or local.role != ACTIVE or not local.node.leader:
+        if local.slots is None or local.role != ACTIVE or not self._node.leader:
             return []
         polled = [each.cluster for each in self._topology.current.values()]
         return [local.slots.record.own, *polled, *self._topology.callers]

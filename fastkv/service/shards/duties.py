@@ -7,6 +7,8 @@ from dataclasses import replace
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import FastKVError, Unavailable
 from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, format_slots, missing_slots, resolve
+from fastkv.node import NodeState
+from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards.changes import roll_back_release
 from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.remote import POLL_S, Link, lacking_sites
@@ -28,11 +30,12 @@ def _without_primaries(shards: Iterable[Shard]) -> list[Shard]:
 class Duties:
     """The loop of one node, which acts while it leads."""
 
-    def __init__(self, local: LocalShard, topology: Topology, standby: Standby, sweep: Sweep) -> None:
-        self._local = local
-        self._topology = topology
-        self._standby = standby
-        self._sweep = sweep
+    def __init__(
+        self, node: NodeState, shard_log: ShardLog, local: LocalShard, topology: Topology, standby: Standby,
+        sweep: Sweep,
+    ) -> None:  # fmt: skip
+        self._node, self._shard_log, self._local = node, shard_log, local
+        self._topology, self._standby, self._sweep = topology, standby, sweep
         self.problem = ""
         """Why the last step has failed."""
         self._members = b""
@@ -49,7 +52,7 @@ class Duties:
         while True:
             slots = self._local.slots
             stage = stage_of(slots)
-            leads = self._local.node.shard.leads
+            leads = self._local.leads
             has_worked = False
             problem = ""
             if not (leads and stage is ShardStage.STANDBY):
@@ -59,7 +62,7 @@ class Duties:
                     has_worked = await self._step(slots)
                 except (FastKVError, ValueError) as error:
                     problem = str(error)
-            is_urgent = self._local.node.shard.is_splitting() and not (problem and self.problem)
+            is_urgent = self._shard_log.is_splitting() and not (problem and self.problem)
             if problem and not self.problem:
                 log.warning("%s shard %s: %s", self._local.role, self._local.name, problem)
             self.problem = problem
@@ -76,7 +79,7 @@ class Duties:
             await self._retire(slots)
         elif stage is ShardStage.RELEASED:
             return await self._settle_release(slots)
-        elif self._local.node.capabilities.site_copies and (successors := self._topology.successors):
+        elif self._node.capabilities.site_copies and (successors := self._topology.successors):
             await self._yield(slots, successors)
         elif stage is ShardStage.SWEEPING:
             await self._sweep.step(slots)
@@ -113,7 +116,7 @@ class Duties:
         others = self._topology.others
         if _without_primaries(others) != _without_primaries(record.others) and not missing_slots([record.own, *others]):
             record = replace(record, others=tuple(others))
-        if (members := self._local.node.shard.membership) != self._members:
+        if (members := self._shard_log.membership) != self._members:
             own = self._local.describe()[0]
             if set(own.addresses) != set(record.own.addresses):
                 return replace(record, own=own)

@@ -8,13 +8,14 @@ from functools import partial
 from xxhash import xxh3_64_hexdigest
 
 from fastkv._core.codes import Status
+from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, error_for
 from fastkv.model.shard_map import TRANSITIONS, Endpoints, Shard, ShardRecord, ShardStage
-from fastkv.node import Node
+from fastkv.node.shard_log import ShardLog
 from fastkv.support.invariants import InvariantViolation, require
 from fastkv.wire.shards import ACTIVE, RESTORED, RETRY, STANDBY, UNSHARDED
 
@@ -55,10 +56,9 @@ def check_change(old: Slots | None, record: ShardRecord | None) -> None:
 class LocalShard:
     """The applied record, and the leader's ways to change it. Failures raise FastKVError."""
 
-    def __init__(self, name: str, node: Node, table: Table) -> None:
+    def __init__(self, name: str, table: Table, log: ShardLog, ingress: Ingress) -> None:
         self.name = name
-        self.node = node
-        self.table = table
+        self._table, self._log, self._ingress = table, log, ingress
         self.list_nodes: Callable[[], dict[Endpoints, bool]] = dict
         """Returns the members, the Redis primary first, and whether each is online."""
         self.is_unsubscribing = False
@@ -67,7 +67,12 @@ class LocalShard:
     @property
     def slots(self) -> Slots | None:
         """The applied record; None unless the cluster is sharded."""
-        return self.table.slots
+        return self._table.slots
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node may change the record."""
+        return self._log.leads
 
     @property
     def role(self) -> str:
@@ -78,7 +83,7 @@ class LocalShard:
     @property
     def users(self) -> str:
         """A digest of the users and roles."""
-        return xxh3_64_hexdigest(self.table.auth.document)
+        return xxh3_64_hexdigest(self._table.auth.document)
 
     @property
     def claim(self) -> Shard:
@@ -102,14 +107,14 @@ class LocalShard:
                 f"cluster {self.name!r} keeps its shard record, because the new one is invalid (rule: {violation}); "
                 "see `fastkv shard status`"
             ) from None
-        await self._propose(partial(self.node.shard.replace, old.version if old else 0, record))
+        await self._propose(partial(self._log.replace, old.version if old else 0, record))
 
     async def copy(self, batch: EntryBatch, first_index: int) -> None:
         """Commit and apply entries of the standby's source."""
-        await self._propose(partial(self.node.shard.copy, batch, first_index))
+        await self._propose(partial(self._log.copy, batch, first_index))
 
     async def _propose(self, begin: Callable[[Callable[[int], None]], None]) -> None:
-        status = self.node.ingress.refuse_writes or await result_of(begin)
+        status = self._ingress.refuse_writes or await result_of(begin)
         if status == Status.CHANGE_REFUSED:
             raise ChangeRefused(f"cluster {self.name!r} has changed concurrently; {RETRY}")
         if status != Status.OK:

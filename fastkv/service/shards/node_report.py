@@ -1,13 +1,18 @@
 """What a node proves about itself before its cluster gets slots: its backup, its settings and its health."""
 
 import asyncio
+from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
+from fastkv._core.state.apply import Table
 from fastkv.config import OFF, NodeConfig
 from fastkv.errors import FastKVError, NotDone
+from fastkv.kv.checkpointer import Checkpointer
 from fastkv.model.shard_map import Shard
-from fastkv.node import Node
+from fastkv.node import NodeState
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards.remote import Connect
 from fastkv.storage.restore_origin import read_origin
 from fastkv.wire.shards import Ask, NodeReport
@@ -16,9 +21,13 @@ from fastkv.wire.shards import Ask, NodeReport
 class NodeReporter:
     """Answers `Ask.NODE`."""
 
-    def __init__(self, config: NodeConfig, node: Node, connect: Connect) -> None:
-        self._config, self._node, self._connect = config, node, connect
-        self._stored_at_start = self._node.machine.checkpointer.stored_index
+    def __init__(
+        self, config: NodeConfig, node: NodeState, table: Table, shard_log: ShardLog, guard: AuthGuard,
+        checkpointer: Checkpointer, connect: Connect, wake: Callable[[], object],
+    ) -> None:  # fmt: skip
+        self._config, self._node, self._table, self._shard_log, self._guard = config, node, table, shard_log, guard
+        self._checkpointer, self._connect, self._wake = checkpointer, connect, wake
+        self._stored_at_start = self._checkpointer.stored_index
 
     async def report(self, login_at: Shard | None) -> NodeReport:
         """Describe this node, after it has tried to log in to a shard."""
@@ -35,8 +44,8 @@ class NodeReporter:
         status = self._node.status()
         revision = status.revision - status.membership.revision_clock
         problems = [status.alarm, status.store_away, status.disk_problem]
-        if self._node.machine.table.shard.position:
-            problems.append(self._node.shard.limits_problem)
+        if self._table.shard.position:
+            problems.append(self._shard_log.limits_problem)
         pending += [status.refusal, status.readiness.problem, self._await_checkpoint()]
         pending += [f"it fails the health check `{name}`" for name, passes in status.checks.items() if not passes]
         return NodeReport(
@@ -53,15 +62,15 @@ class NodeReporter:
 
     def _await_checkpoint(self) -> str:
         """Request a checkpoint unless one has shown that the node can write its store. Return what is missing."""
-        stored_index = self._node.machine.checkpointer.stored_index
+        stored_index = self._checkpointer.stored_index
         if stored_index > self._stored_at_start or stored_index == self._node.applied_index:
             return ""
-        self._node.machine.checkpointer.request()
-        self._node.ingress.request_wake()
+        self._checkpointer.request()
+        self._wake()
         return "it has not completed a checkpoint yet"
 
     def _settings(self) -> dict[str, Any]:
-        config, requires_auth = self._config, self._node.guard.auth_required
+        config, requires_auth = self._config, self._guard.auth_required
         return {
             "auth.enabled": requires_auth,
             "tls.cert": "set" if config.tls.enabled else OFF,

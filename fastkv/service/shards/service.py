@@ -14,8 +14,8 @@ from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError
 from fastkv.kv.auth import changes_of
 from fastkv.model.shard_map import Endpoints, ShardStage, field, resolve
-from fastkv.node import Node
-from fastkv.node.cluster.admin import AdminCallback
+from fastkv.node import Node, NodeState
+from fastkv.node.cluster.admin import AdminCallback, SubmitAdmin
 from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
 from fastkv.service.encoded import EncodedService
 from fastkv.service.peer_requests import PeerRequests
@@ -30,6 +30,7 @@ from fastkv.service.shards.node_report import NodeReporter
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.site_users import SiteUsers
 from fastkv.service.shards.standby import Standby
+from fastkv.service.shards.stats import ShardStats
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
 from fastkv.service.shards.users import SharedUsers
@@ -53,7 +54,6 @@ RETIRED = "this shard was replaced, and serves no slots. It keeps its keys; see 
 YIELDED = "this shard has lost a split, and keeps keys of slots that it does not serve; see `fastkv shard status`"
 
 Deliver = Callable[[int, bytes], None]
-Submit = Callable[[dict[str, Any], AdminCallback], None]
 
 
 def _addresses(request: Request, name: str) -> list[str]:
@@ -61,31 +61,32 @@ def _addresses(request: Request, name: str) -> list[str]:
 
 
 class ShardService:
-    """Answers the requests of other shards and of operators, and tells the APIs where a slot is."""
+    """Answers the requests of other shards and of operators, and tells the APIs where a slot is.
+
+    It also wires this package. `on_missed` is called when another shard reports that it has lost messages for this one.
+    """
 
     def __init__(
         self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, peers: PeerRequests,
-        connect: Connect, on_relayed: Callable[[bytes, bytes], None],
+        connect: Connect, on_relayed: Callable[[bytes, bytes], None], on_missed: Callable[[int], None],
     ) -> None:  # fmt: skip
-        self._config = config
-        self._node = node
-        self._encoded = encoded
-        self._spawn = spawn = peers.spawn
-        self._on_relayed = on_relayed
-        self.on_missed: Callable[[int], None] = lambda age_ns: None
-        """Called when another shard reports that it has lost messages for this one."""
-        self.local = local = LocalShard(config.cluster.name, node, self._node.machine.table)
+        self._node: NodeState = node
+        self._config, self._encoded, self._on_relayed, self._on_missed = config, encoded, on_relayed, on_missed
+        self._shard_log, self._guard, self._time, self._versions = node.shard, node.guard, node.time, node.versions
+        self._spawn, self._wake = peers.spawn, node.ingress.request_wake
+        table, checkpointer = node.machine.table, node.machine.checkpointer
         queue_bytes = MemoryBudget.of(config.limits.memory_bytes).share(128)
-        self.topology = topology = Topology(local, connect, spawn, queue_bytes)
-        self.users = SharedUsers(local, topology, connect, encoded.confirm)
-        self._sites = SiteCopies(node, peers)
-        self.site_users = SiteUsers(local, self.users, peers)
-        self.conflicts = Conflicts(local, topology, peers)
+        self.local = local = LocalShard(config.cluster.name, table, node.shard, node.ingress)
+        self.topology = topology = Topology(node, node.sites, local, connect, peers.spawn, queue_bytes)
+        self.users = SharedUsers(node.guard, node.shard, local, topology, connect, encoded.confirm)
+        self._sites = SiteCopies(node, node.sites, peers)
+        self.site_users = SiteUsers(node, node.sites, node.guard, local, self.users, peers, self._wake)
+        self._conflicts = Conflicts(node, node.sites, local, topology, peers)
         self.announcer = Announcer(config.node_id, self.describe, topology, connect)
-        self._reporter = NodeReporter(config, node, connect)
-        self._changes = Changes(local, topology, self.users, self._sites, connect)
-        self._standby = Standby(local, topology, connect)
-        self.duties = Duties(local, topology, self._standby, Sweep(local, commands))
+        self._reporter = NodeReporter(config, node, table, node.shard, node.guard, checkpointer, connect, self._wake)
+        self._changes = Changes(node, table, local, topology, self.users, self._sites, connect)
+        self._standby = Standby(table, node.shard, node.time, local, topology, connect)
+        self._duties = Duties(node, node.shard, local, topology, self._standby, Sweep(table, local, commands))
         self._task: asyncio.Task[None] | None = None
         self._description = b""
         self._description_until = 0.0
@@ -94,7 +95,7 @@ class ShardService:
         """The version of the users in that description."""
         self.on_change = node.shard.on_change
         self.on_change.append(self._follow_record)
-        node.add_admin_handler("shard", lambda request, deliver: spawn(self._execute(request, deliver)))
+        node.add_admin_handler("shard", lambda request, deliver: peers.spawn(self._execute(request, deliver)))
         node.commands.relay = topology.publish
         node.commands.engine.set_redirect(self.redis_error)
         self._follow_record()
@@ -110,7 +111,7 @@ class ShardService:
             self._task = self._spawn(self._run())
 
     async def _run(self) -> None:
-        await asyncio.gather(self.duties.run(), self.users.run(), self.conflicts.run())
+        await asyncio.gather(self._duties.run(), self.users.run(), self._conflicts.run())
 
     def stop(self) -> None:
         """Stop the background work."""
@@ -162,16 +163,16 @@ class ShardService:
             record=record,
             version=slots.version if slots else 0,
             hash_before=f"{slots.hash_before if slots else 0:016x}",
-            disks=self._node.shard.disks,
+            disks=self._shard_log.disks,
             leader=self._node.leader,
             offline=offline,
             users=local.users,
             slots_revision=slots.revision if slots else 0,
-            requires_auth=self._node.guard.auth_required,
+            requires_auth=self._guard.auth_required,
             responding=tuple(self.topology.current),
-            conflicting=self.conflicts.witnessed,
+            conflicting=self._conflicts.witnessed,
             is_unsubscribing=local.is_unsubscribing,
-            protocol_version=self._node.versions.cluster,
+            protocol_version=self._versions.cluster,
             has_other_sites=bool(self._sites.sites),
         )
 
@@ -196,17 +197,32 @@ class ShardService:
             found = remote.description
         return {"state": found.state, "leader": found.leader or None}
 
+    def collect_stats(self) -> ShardStats:
+        """Return the current values of the metrics."""
+        if (slots := self.local.slots) is None or slots.is_restored:
+            return ShardStats()
+        stage = slots.record.stage      # a standby reports its source's
+        return ShardStats(
+            slots=0 if slots.is_standby else slots.record.own.slots.bit_count(),
+            unreachable=sum(bool(each.problem) for each in self.topology.remotes.values()),
+            splitting=stage in (ShardStage.SPLITTING, ShardStage.RELEASED, ShardStage.SWEEPING),
+            stalled=stage is ShardStage.RELEASED or bool(self._duties.problem),
+            has_outdated_users=bool(self.users.differing),
+            conflicts=len(self._conflicts.current) + (stage in (ShardStage.RETIRED, ShardStage.YIELDED)),
+            lost_messages=self.topology.lost_messages,
+        )
+
     def problems(self) -> list[str]:
         """Describe what an operator should look at. Some of the texts are empty."""
         stage = stage_of(self.local.slots)
         if stage is ShardStage.RESTORED:
             return [status_message(Status.NO_SLOTS).decode()]
         remotes = self.topology.remotes.items()
-        stalled = self.duties.problem
+        stalled = self._duties.problem
         return [
             RETIRED if stage is ShardStage.RETIRED else "",
             YIELDED if stage is ShardStage.YIELDED else "",
-            *map(str, self.conflicts.current),
+            *map(str, self._conflicts.current),
             *(f"shard {name} is unreachable: {each.problem}" for name, each in remotes if each.problem),
             *(f"shard {name} admits anonymous clients: set auth.enabled on it" for name in self.users.unprotected),
             stalled and f"this shard cannot proceed: {stalled}",
@@ -215,11 +231,11 @@ class ShardService:
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
-    def change_users(self, request: Request, submit: Submit, deliver: AdminCallback) -> None:
+    def change_users(self, request: Request, submit: SubmitAdmin, deliver: AdminCallback) -> None:
         """Submit a change of users or roles. The response names the shards and sites that lack it (`wire.access`)."""
         slots = self.local.slots
         is_first = slots is None or slots.record.first == self.local.name
-        if slots is not None and not (self._node.guard.auth_required or is_first or slots.is_restored):
+        if slots is not None and not (self._guard.auth_required or is_first or slots.is_restored):
             # One node without auth.enabled must not let anonymous clients create users on all shards.
             deliver(Status.MOVED, {"error": NOT_FIRST_SHARD.format(slots.record.first)})
             return
@@ -234,7 +250,7 @@ class ShardService:
                 deliver(status, response)
 
         is_upgraded = self.users.common_capabilities.explicit_access
-        known = {"time_ms": self._node.time.unix_ms, "are_shards_upgraded": is_upgraded}
+        known = {"time_ms": self._time.unix_ms, "are_shards_upgraded": is_upgraded}
         submit({**request, **known}, changed)
 
     async def _confirm_users(self, response: dict[str, Any], deliver: AdminCallback) -> None:
@@ -246,15 +262,15 @@ class ShardService:
         finally:
             response = response | ({"unreached": shards} if has_shards else {})
             deliver(Status.OK, response | ({"unreached_sites": sites} if has_sites else {}))
-            self._node.ingress.request_wake()
+            self._wake()
 
     async def _execute(self, request: Request, deliver: AdminCallback) -> None:
         try:
-            if not self._node.shard.leads:
+            if not self._shard_log.leads:
                 deliver(Status.NO_LEADER, {"error": "the leader is not ready yet; nothing was done"})
             elif request.get("action") == "progress":
                 self._standby.source_addresses = _addresses(request, "source") or self._standby.source_addresses
-                deliver(Status.OK, self._standby.progress() | {"problem": self.duties.problem})
+                deliver(Status.OK, self._standby.progress() | {"problem": self._duties.problem})
             else:
                 await self._changes.execute(request)
                 deliver(Status.OK, {})
@@ -262,7 +278,7 @@ class ShardService:
             deliver(Status.__members__.get(error.code, Status.CHANGE_REFUSED), {"error": str(error)})
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
-        self._node.ingress.request_wake()
+        self._wake()
 
     def handle_request(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
         """Answer a SHARD request."""
@@ -294,14 +310,14 @@ class ShardService:
                 deliver(Status.OK, (await self._reporter.report(decode_claim(body)[1] if body else None)).encode())
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, f"invalid SHARD request: {error}".encode())
-        self._node.ingress.request_wake()
+        self._wake()
 
     async def _report_sites(self, deliver: Deliver) -> None:
         deliver(Status.OK, encode_sites(await self._sites.lacking(SITES_WAIT_S)))
-        self._node.ingress.request_wake()
+        self._wake()
 
     def _cached_description(self, *, refresh: bool) -> bytes:
-        users_version = self.local.table.auth.version       # a change of users waits until all shards show it
+        users_version = self._guard.version       # a change of users waits until all shards show it
         if refresh or time.monotonic() >= self._description_until or users_version != self._users_version:
             self._description = self.describe().encode()
             self._users_version = users_version
@@ -319,17 +335,17 @@ class ShardService:
         if not caller.has_permission("backup"):
             return Status.PERMISSION_DENIED, admin_denied(caller, "backup")
         if ask == Ask.USERS:
-            return Status.OK, self.local.table.auth.document
+            return Status.OK, self._guard.document
         if self.local.slots is None:
             return Status.CHANGE_REFUSED, b"this cluster is not sharded"
         if ask == Ask.ENTRIES:
-            if (entries := self._node.shard.read_entries(first := int.from_bytes(body[:8], "little"))) is None:
+            if (entries := self._shard_log.read_entries(first := int.from_bytes(body[:8], "little"))) is None:
                 return Status.COMPACTED, f"the source no longer has entry {first} in its log; {START_AGAIN}".encode()
             return Status.OK, entries.encode()
         if not self._is_shard(caller):
             return Status.PERMISSION_DENIED, b"permission denied: only the user in shards.user may relay messages"
         if ask == Ask.MISSED:
-            self.on_missed(int.from_bytes(body[:8], "little"))
+            self._on_missed(int.from_bytes(body[:8], "little"))
             return Status.OK, b""
         for channel, message in decode_messages(body):
             self._on_relayed(channel, message)

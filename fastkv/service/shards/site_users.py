@@ -10,7 +10,10 @@ from collections.abc import Callable
 from fastkv._core.codes import Status
 from fastkv.errors import FastKVError
 from fastkv.kv.auth_history import begin_history, deployment_of
+from fastkv.node import NodeState
 from fastkv.node.cluster.admin import AdminCallback
+from fastkv.node.cluster.sites import Sites
+from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
@@ -24,8 +27,12 @@ log = logging.getLogger(__name__)
 class SiteUsers:
     """Both ends of that request. In a cluster without sites, it runs nothing."""
 
-    def __init__(self, local: LocalShard, users: SharedUsers, peers: PeerRequests) -> None:
-        self._local, self._node, self._users, self._peers = local, local.node, users, peers
+    def __init__(
+        self, node: NodeState, sites: Sites, guard: AuthGuard, local: LocalShard, users: SharedUsers,
+        peers: PeerRequests, wake: Callable[[], object],
+    ) -> None:  # fmt: skip
+        self._node, self._sites, self._guard = node, sites, guard
+        self._local, self._users, self._peers, self._wake = local, users, peers, wake
         self._merged = b""
         """The last document of this node that a leader has merged."""
         self._task: asyncio.Task[None] | None = None
@@ -58,15 +65,15 @@ class SiteUsers:
         if problem := await self._send():
             text = f"the promoted site has not merged this node's users and roles, so it keeps its data: {problem}"
             deliver(Status.CHANGE_REFUSED, {"error": text})
-            self._node.ingress.request_wake()
+            self._wake()
         else:
             rejoin()
 
     async def _send(self) -> str:
         """Have the leader merge this node's document, if that may have lost changes. Return why that has failed."""
-        node, document = self._node, self._local.table.auth.document
+        node, document = self._node, self._guard.document
         leader = node.leader
-        if not (node.sites.is_superseded and leader and node.capabilities.site_copies):
+        if not (self._sites.is_superseded and leader and node.capabilities.site_copies):
             return ""
         if document == self._merged or not deployment_of(document):
             return ""
@@ -81,13 +88,13 @@ class SiteUsers:
 
     async def _merge(self, peer: str, request: MergeUsers) -> PeerReply:
         local = self._local
-        if not self._node.shard.leads:
+        if not local.leads:
             return PeerReply(Status.NO_LEADER, b"the leader has changed")
         if not self._node.capabilities.site_copies:
             return PeerReply(Status.UNSUPPORTED, b"upgrade all nodes of the promoted site first")
         if local.role == STANDBY:       # it gets the users of its source, which merges them itself
             return PeerReply()
-        before = local.table.auth.document
+        before = self._guard.document
         try:
             theirs = deployment_of(request.document)
             ours = local.slots.record.deployment if local.slots is not None else deployment_of(before) or theirs
@@ -99,6 +106,6 @@ class SiteUsers:
             await self._users.install(ours, request.document, prefer_theirs=False)
         except (FastKVError, ValueError) as error:
             return PeerReply(Status.CHANGE_REFUSED, str(error).encode())
-        if local.table.auth.document != before:
+        if self._guard.document != before:
             log.info("merged the users and roles of the superseded node %s", peer)
         return PeerReply()

@@ -12,9 +12,12 @@ from dataclasses import replace
 from typing import Any
 
 from fastkv._core.log.entry import EntryBatch
+from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import ChangeRefused, Unavailable
 from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, resolve
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import Connect, Link, lacking_sites
 from fastkv.service.shards.topology import Topology
@@ -35,10 +38,12 @@ def cancelled(record: ShardRecord, name: str) -> ShardRecord:
 class Standby:
     """The replay of one node. Each method raises FastKVError or ValueError with the reason why it cannot proceed."""
 
-    def __init__(self, local: LocalShard, topology: Topology, connect: Connect) -> None:
-        self._local = local
-        self._topology = topology
-        self._connect = connect
+    def __init__(
+        self, table: Table, shard_log: ShardLog, time: ClusterTime, local: LocalShard, topology: Topology,
+        connect: Connect,
+    ) -> None:  # fmt: skip
+        self._table, self._shard_log, self._time = table, shard_log, time
+        self._local, self._topology, self._connect = local, topology, connect
         self._link: Link | None = None
         self._matched_at: float | None = None
         """When the fetch began after which the state hashes were last equal."""
@@ -52,11 +57,11 @@ class Standby:
     def progress(self) -> dict[str, Any]:
         """Return the entries that are left, and the age of the last state that was equal to the source's."""
         lag_ms = None if self._matched_at is None else round(1000 * (time.monotonic() - self._matched_at))
-        return {"entries_left": max(0, self._source_index - self._local.table.shard.position), "lag_ms": lag_ms}
+        return {"entries_left": max(0, self._source_index - self._table.shard.position), "lag_ms": lag_ms}
 
     async def step(self, slots: Slots) -> None:
         """Replay some entries, or take the slots over."""
-        shard = self._local.node.shard
+        shard = self._shard_log
         source = slots.record.own
         is_released = slots.record.stage is ShardStage.RELEASED
         if slots.record.split is None:
@@ -68,7 +73,7 @@ class Standby:
         link = self._link = self._link or self._connect(source.name, [])
         link.addresses = list(dict.fromkeys([*self.source_addresses, *self._topology.addresses_of(source.name)]))
         began_at = time.monotonic()
-        position = self._local.table.shard.position
+        position = self._table.shard.position
         if is_released:
             await self._require_kept(link, slots.record.split)
         request = (0 if is_released else position + 1).to_bytes(8, "little")
@@ -79,7 +84,7 @@ class Standby:
         self._source_index = entries.applied_index
         if entries.entry_count:
             await self._local.copy(EntryBatch(entries.data, entries.entry_count), position + 1)
-        is_comparable = self._local.table.shard.position == entries.applied_index and entries.state_hash != 0
+        is_comparable = self._table.shard.position == entries.applied_index and entries.state_hash != 0
         if is_comparable and shard.state_hash is not None:
             if shard.state_hash == entries.state_hash:
                 self._matched_at = began_at
@@ -105,10 +110,10 @@ class Standby:
             raise ChangeRefused(UNUSED)
         if source.hash_before != f"{slots.hash_before:016x}":
             raise ChangeRefused(f"its state differs from the source's at the release; {START_AGAIN}")
-        if not entries.time_ms or not local.node.shard.leads or local.slots is not slots:
+        if not entries.time_ms or not local.leads or local.slots is not slots:
             await asyncio.sleep(MIN_STEP_S)
             return
-        local.node.time.inherit(entries.time_ms)
+        self._time.inherit(entries.time_ms)
         own = replace(local.describe()[0], slots=record.released, epoch=record.own.epoch, disk=record.split.standby)
         others = tuple(resolve([source.cluster, *record.others], own.slots))
         taken = ShardRecord(
@@ -125,7 +130,7 @@ class Standby:
         log.info("took slots %s over from shard %s", own.slots_text, source.cluster.name)
 
     def _is_chosen(self, disk: str) -> bool:
-        return disk in self._local.node.shard.disks
+        return disk in self._shard_log.disks
 
     def stop(self) -> None:
         """Disconnect from the source."""

@@ -6,6 +6,7 @@ from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.internal_commands.sweep import SWEEP
+from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import error_for
 from fastkv.service.command_request import CommandReply, CommandRequest
@@ -22,8 +23,8 @@ MAX_KEYS = 1024
 class Sweep:
     """The progress of a sweep on this node."""
 
-    def __init__(self, local: LocalShard, commands: RedisCommands) -> None:
-        self._local, self._commands = local, commands
+    def __init__(self, table: Table, local: LocalShard, commands: RedisCommands) -> None:
+        self._table, self._local, self._commands = table, local, commands
         self._owned: int | None = None
         """The slots for which the position holds."""
         self._databases: list[int] = []
@@ -33,7 +34,7 @@ class Sweep:
         """Examine some keys, or record the end of the sweep. Raise FastKVError if that fails."""
         if self._owned != slots.record.own.slots:
             self._owned, self._start = slots.record.own.slots, b""
-            self._databases = sorted(self._local.table.keys_by_db)
+            self._databases = sorted(self._table.keys_by_db)
         if not self._databases:
             await self._local.replace(slots, replace(slots.record, sweeping=False, lag_ms=0))
             log.info("deleted the keys of other shards")

@@ -9,6 +9,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from fastkv.model.shard_map import MAX_SHARDS, Shard, descendants, resolve
+from fastkv.node import NodeState
+from fastkv.node.cluster.sites import Sites
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S, Connect, RemoteShard
 from fastkv.wire.shards import ACTIVE, Description, decode_claim, encode_claim, encode_message
@@ -23,7 +25,10 @@ MAX_CALLERS = 4 * MAX_SHARDS
 class Topology:
     """The other shards. The messages that wait for them are shared, and take at most `queue_bytes` and one more."""
 
-    def __init__(self, local: LocalShard, connect: Connect, spawn: Spawn, queue_bytes: int) -> None:
+    def __init__(
+        self, node: NodeState, sites: Sites, local: LocalShard, connect: Connect, spawn: Spawn, queue_bytes: int
+    ) -> None:
+        self._node, self._sites = node, sites
         self._local, self._connect, self._spawn, self._queue_bytes = local, connect, spawn, queue_bytes
         self.others: list[Shard] = []
         """In slot order. For a standby, they include its source."""
@@ -54,7 +59,7 @@ class Topology:
         taken = 0 if slots.is_standby else record.own.slots
         self._own_claim = encode_claim(record.deployment, self._local.claim) if taken else b""
         self.others = resolve([each for each in claims if each.name != self._local.name], taken)[: 2 * MAX_SHARDS]
-        self.nearby = [shard.within([self._local.node.sites.own]) for shard in self.others]
+        self.nearby = [self.in_own_site(shard) for shard in self.others]
         for name in self.remotes.keys() - {each.name for each in self.others}:
             self._drop(name)
         for shard in self.nearby:
@@ -63,6 +68,10 @@ class Topology:
                 remote = RemoteShard(link, record.deployment, self.current_claim, self.update)
                 self.remotes[shard.name], self._tasks[shard.name] = remote, self._spawn(remote.run(self._count_lost))
             self.remotes[shard.name].link.addresses = self.addresses_of(shard.name)
+
+    def in_own_site(self, shard: Shard) -> Shard:
+        """Return a shard with only its nodes in this node's site."""
+        return shard.within([self._sites.own])
 
     def _answers_polls(self, claim: Shard) -> bool:
         remote = self.remotes.get(claim.name)
@@ -119,11 +128,11 @@ class Topology:
         recorded = (self._local.slots.record.own, *self._local.slots.record.others) if self._local.slots else ()
         claims = [each for each in (*self.others, *recorded) if each.name == name]
         known = Shard(name, nodes=tuple(node for each in claims for node in each.nodes))
-        return list(dict.fromkeys(known.within([self._local.node.sites.own]).addresses))
+        return list(dict.fromkeys(self.in_own_site(known).addresses))
 
     def current_claim(self) -> bytes:
         """Return this shard's claim. A node without a leader sends none, because it may have missed a split."""
-        return self._own_claim if self._local.node.leader else b""
+        return self._own_claim if self._node.leader else b""
 
     @property
     def current(self) -> dict[str, Description]:

@@ -11,6 +11,8 @@ from fastkv.kv.auth import AuthDocument
 from fastkv.kv.auth_history import begin_history, merge
 from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.model.shard_map import Shard, ShardRecord
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
 from fastkv.service.shards.topology import Topology
@@ -33,8 +35,10 @@ class SharedUsers:
     """One node's part in sharing the users. `confirm` calls back with a status after a read round."""
 
     def __init__(
-        self, local: LocalShard, topology: Topology, connect: Connect, confirm: Callable[[Callable[..., None]], None]
-    ) -> None:
+        self, guard: AuthGuard, shard_log: ShardLog, local: LocalShard, topology: Topology, connect: Connect,
+        confirm: Callable[[Callable[..., None]], None],
+    ) -> None:  # fmt: skip
+        self._guard, self._shard_log = guard, shard_log
         self._local, self._topology, self._connect = local, topology, connect
         self._confirm = confirm
         self.problem = ""
@@ -53,7 +57,7 @@ class SharedUsers:
     @property
     def unprotected(self) -> list[str]:
         """The names of the shards that admit anonymous clients although this node does not."""
-        if not self._local.node.guard.auth_required:
+        if not self._guard.auth_required:
             return []
         return [name for name, found in self._topology.current.items() if found.requires_auth is False]
 
@@ -67,7 +71,7 @@ class SharedUsers:
         """Merge while this node leads, until cancelled."""
         while True:
             slots, problem = self._local.slots, ""
-            if slots is not None and self._local.role == ACTIVE and self._local.node.shard.leads:
+            if slots is not None and self._local.role == ACTIVE and self._local.leads:
                 problem = await self._merge_all(slots.record)
             self.problem = problem
             await self._topology.wait_for_news(POLL_S)
@@ -111,23 +115,23 @@ class SharedUsers:
 
     async def _begin_history(self, record: ShardRecord) -> None:
         """On the first shard, begin the history, from which the others learn that it merges their changes."""
-        local, own = self._local, self._local.table.auth.document
+        local, own = self._local, self._guard.document
         if record.first != local.name:
             return
         if own and self._begun != (record.deployment, own):
             begun = begin_history(own, record.deployment, from_backup=bool(record.restored_from))
             await self.install(record.deployment, begun, prefer_theirs=False)
-            self._begun = record.deployment, local.table.auth.document
+            self._begun = record.deployment, self._guard.document
 
     async def install(self, deployment: str, theirs: bytes, *, prefer_theirs: bool) -> None:
         """Merge a document into this cluster's, and wait until that is applied. Raise Unavailable if it is not."""
         local, deadline = self._local, time.monotonic() + APPLY_TIMEOUT_S
-        while (ours := local.table.auth.document) != theirs:
+        while (ours := self._guard.document) != theirs:
             if (merged := merge(ours, theirs, deployment, prefer_theirs=prefer_theirs)) == ours:
                 return
-            if not local.node.shard.leads or time.monotonic() > deadline:
+            if not local.leads or time.monotonic() > deadline:
                 raise Unavailable(f"cluster {local.name!r} cannot store the merged users and roles")
-            local.node.shard.copy_users(local.table.auth.version, merged)
+            self._shard_log.copy_users(self._guard.version, merged)
             await asyncio.sleep(APPLY_POLL_S)
 
     async def unreached(self, sites: SiteCopies, timeout_s: float) -> tuple[list[str], list[str]]:

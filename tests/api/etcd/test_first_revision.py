@@ -51,7 +51,7 @@ async def test_calls_other_than_health_wait_for_the_first_revision():
     endpoint = Endpoint(node.ingress, Outbox(), errors.error_of, message_limit_bytes=100)
     endpoint.handlers[METHODS["Health/Check"].path.encode()] = health
     kv = SimpleNamespace(advance_revision=lambda _, done: proposals.append(done), confirm=lambda done: done(None))
-    first_revision = FirstRevision(kv, endpoint)
+    first_revision = FirstRevision(kv, node.ingress.table, endpoint)
     first_revision.start()
 
     def call(handler, *messages):

@@ -119,7 +119,7 @@ def test_a_token_is_extended_by_its_use_and_then_expires():
     node = Mock(leader="")
     node.guard.document = AuthDocument({"a.b": User((stored,), (ADMIN,))}).encode()
     node.time.now_ms = 5
-    node.ingress.table.logins = {}
+    node.table.logins = {}
 
     async def scenario(authenticator):
         async def caller_of(token):
@@ -143,7 +143,10 @@ def test_a_token_is_extended_by_its_use_and_then_expires():
         await asyncio.wait_for(revoked.wait(), 60)
         assert caller.revoked
 
-    authenticator = Authenticator(node, Mock(), Logins(node, Mock(), 1), AuthSettings(enabled=True))
+    authenticator = Authenticator(
+        node, Mock(), Logins(node, node.table, node.time, Mock(), 1), AuthSettings(enabled=True),
+        guard=node.guard, time=node.time, watches=Mock(), submit=Mock(), wake=Mock(),
+    )  # fmt: skip
     try:
         asyncio.run(scenario(authenticator))
     finally:

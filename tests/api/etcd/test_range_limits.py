@@ -48,7 +48,7 @@ class Ranges:
     def __init__(self, node):
         self.node, member = node, node.runtime.node
         endpoint = Endpoint(member.ingress, member.outbox, errors.error_of, message_limit_bytes=1 << 20)
-        self.context = Context(node.runtime.service, None, endpoint)
+        self.context = Context(node.runtime.service, None, endpoint, endpoint.ingress)
 
     def start(self, caller=UNRESTRICTED, key=b"\0", range_end=b"\0", **fields):
         call = RecordedCall(self.context.endpoint, Handler())

@@ -14,7 +14,7 @@ from tests.framework.cluster import running_cluster
 def test_the_loop_runs_between_progress_requests_because_each_visits_all_watches():
     shared, call = Mock(queued_bytes=0), Mock(is_finished=False)
     shared.context.endpoint.has_leader = False
-    shared.context.endpoint.ingress.table.revision = 5
+    shared.context.service.table.revision = 5
     shared.context.header = lambda revision: pb.ResponseHeader(revision=revision)
 
     async def count_responses_per_iteration():

@@ -124,7 +124,7 @@ def test_the_slow_log_counts_the_arguments_that_it_omits(served: Served, conn: C
 
 def test_many_cached_scripts(served: Served, conn: Client) -> None:
     sources = numbered(100_000, b"return %d --" + b"-" * 500)
-    served.node.call(lambda: [served.service.commands.scripts.add(source) for source in sources])
+    served.node.call(lambda: [served.service.scripts.add(source) for source in sources])
     assert all(conn("SCRIPT", "EXISTS", *(hashlib.sha1(source).hexdigest() for source in sources)))
 
 

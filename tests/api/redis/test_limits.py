@@ -156,8 +156,8 @@ def test_the_keys_of_cursors_are_limited_by_size() -> None:
 def test_cached_scripts_have_a_share_of_the_memory_budget(share):
     served = share(limits={"memory_bytes": 256 * MIB})
     for number in range(20):
-        served.service.commands.scripts.add(bytes([number]) * MIB)
-    assert len(served.service.commands.scripts) == 15
+        served.service.scripts.add(bytes([number]) * MIB)
+    assert len(served.service.scripts) == 15
 
 
 def test_long_blocked_commands_have_a_share_of_the_memory_budget(share):

@@ -119,7 +119,8 @@ def start_watch_during_change(caller: Caller, change: Callable[[], object] = lam
     bench.lead()
     bench.node.guard.auth_required = True
     notified: list[int] = []
-    service = EncodedService(bench.node, lambda: True)
+    node, table = bench.node, bench.machine.table
+    service = EncodedService(node.ingress, node.outbox, node.reads, node.watches, table, node.time, lambda: True)
     service.watch(caller, WatchFilter(b"k"), None, lambda status, *_: notified.append(status), lambda: 0)
     change()
     bench.node.parts.auth_changed()

@@ -87,8 +87,8 @@ class World:
             self.shards[name] = MemoryShard(self, claim, {key: 1 for key in KEYS if claim.owns(slot_of(key))})
         a, b = (each.claim for each in self.shards.values())
         slots = SimpleNamespace(record=ShardRecord("ours", "a", a))
-        local = SimpleNamespace(name="a", role=ACTIVE, slots=slots, describe=lambda: (a, []))
-        self.service = SimpleNamespace(local=local, topology=SimpleNamespace(others=[b]))
+        self.local = SimpleNamespace(name="a", role=ACTIVE, slots=slots, describe=lambda: (a, []))
+        self.topology = SimpleNamespace(others=[b])
 
     def split(self):
         b = self.shards["b"]
@@ -102,13 +102,13 @@ class World:
 
     def roll_back(self):
         self.shards["b"].claim = Shard("b", QUARTERS[2] | QUARTERS[3], 3)
-        self.service.topology.others = [self.shards["b"].claim]
+        self.topology.others = [self.shards["b"].claim]
 
     def stored(self):
         return sorted(key for shard in self.shards.values() if shard.role == ACTIVE for key in shard.owned())
 
     def cover(self, action, patience_s=PATIENCE_S):
-        covering = Coverage(self.service, lambda shard: self.shards[shard.name], action, ALL_SLOTS)
+        covering = Coverage(self.local, self.topology, lambda shard: self.shards[shard.name], action, ALL_SLOTS)
         return asyncio.run(covering.run(patience_s))
 
     def delete(self, fallback=Fallback.EACH_KEY):

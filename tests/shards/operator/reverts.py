@@ -10,7 +10,7 @@ NO_CONFIRMATION = skip("cli/shard/init.py", "await until_done(partial(_confirm, 
 NO_USERS_AT_INIT = Edit("service/shards/changes.py", "await self._users.adopt(", "dict(record=")
 NO_NOTE_ON_THE_SHARD = Edit("cli/shard_choice.py", "_announce(choice)", "pass")
 NO_STANDBY_CHECK = skip("cli/shard/split.py", "await self._check_nodes(found)")
-ONLY_THE_FIRST_CHANGES_USERS = Edit("service/shards/service.py", "self._node.guard.auth_required or is_", "is_")
+ONLY_THE_FIRST_CHANGES_USERS = Edit("service/shards/service.py", "self._guard.auth_required or is_", "is_")
 THE_FIRST_WINS = Edit(
     "service/shards/users.py",
     "merge(ours, theirs, deployment, prefer_theirs=prefer_theirs)",

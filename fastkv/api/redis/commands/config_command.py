@@ -39,7 +39,7 @@ MEMORY_UNITS = {
 def _values(session: Session) -> Mapping[str, object]:
     """Return the settings. Every write is synced to disk before its reply."""
     limits, (quota_bytes, policy) = session.service.config.limits, memory_settings(session)
-    live = {name: session.service.diagnostics.settings.values[own] for name, own in LIVE_SETTINGS.items()}
+    live = {name: session.service.settings.values[own] for name, own in LIVE_SETTINGS.items()}
     return {
         **live,
         "loglevel": "notice" if live["loglevel"] == "info" else live["loglevel"],

@@ -109,7 +109,7 @@ async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) ->
     result: WriteResult | TxnResult | None
     if len(ranges) == 1:
         result = await try_service(lambda done: kv.write(caller, ranges[0], done), Status.TOO_MANY_KEYS)
-    elif session.service.shards.local.slots is not None:        # a transaction has one slot
+    elif session.service.local_shard.slots is not None:        # a transaction has one slot
         return False
     else:
         result = await try_service(lambda done: kv.transact(caller, Txn(then=ranges), done), Status.TOO_MANY_KEYS)

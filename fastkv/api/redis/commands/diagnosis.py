@@ -57,7 +57,7 @@ async def reset_slow(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _events(session: Session) -> dict[str, latency.Spikes]:
-    return session.service.diagnostics.latency.events
+    return session.service.latency.events
 
 
 async def latest(session: Session, arguments: Sequence[bytes]) -> Reply:

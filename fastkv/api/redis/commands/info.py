@@ -45,7 +45,7 @@ class Viewer(Protocol):
 
 def _server(viewer: Viewer) -> Fields:
     uptime_s = int(time.monotonic() - viewer.clients.started_at)
-    system, slots = os.uname(), viewer.service.shards.local.slots
+    system, slots = os.uname(), viewer.service.local_shard.slots
     return {
         "redis_version": REDIS_VERSION,
         "redis_mode": viewer.info.server_mode,
@@ -109,8 +109,8 @@ def _memory(viewer: Viewer) -> Fields:
         "maxmemory_human": _human(limit) if limit else "0B",
         "maxmemory_policy": policy,
         "mem_fragmentation_ratio": f"{used / max(counted, 1):.2f}",     # by Redis' definition
-        "used_memory_scripts_eval": viewer.service.commands.scripts.nbytes,
-        "number_of_cached_scripts": len(viewer.service.commands.scripts),
+        "used_memory_scripts_eval": viewer.service.scripts.nbytes,
+        "number_of_cached_scripts": len(viewer.service.scripts),
     }
 
 
@@ -140,7 +140,7 @@ def _persistence(viewer: Viewer) -> Fields:
 
 def counters(viewer: Viewer) -> dict[tuple[str, str], int]:
     """Return what CONFIG RESETSTAT resets, counted since the node started, by field and by the part of its value."""
-    node, clients, activity = viewer.service.status(), viewer.clients, viewer.service.commands.activity
+    node, clients, activity = viewer.service.status(), viewer.clients, viewer.service.activity
     latencies, outcomes = clients.stats.latencies(), clients.stats.outcomes()
     plain = {
         "total_connections_received": clients.total_connections,
@@ -150,7 +150,7 @@ def counters(viewer: Viewer) -> dict[tuple[str, str], int]:
         "rejected_connections": clients.rejected_connections,
         "expired_keys": node.keys_expired,
         "evicted_keys": sum(node.keys_evicted.values()),
-        "evicted_scripts": viewer.service.commands.scripts.evicted,
+        "evicted_scripts": viewer.service.scripts.evicted,
         "keyspace_hits": activity.hits,
         "keyspace_misses": activity.misses,
         "total_error_replies": sum(activity.errors.values()),

@@ -61,14 +61,14 @@ async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def check_command_slot(session: Session, command: Command, arguments: list[bytes]) -> int:
     """Return the slot of a command, for `queue`. Raise CommandError unless this shard serves it."""
-    keys = NO_KEYS if session.service.shards.local.slots is None else command.routing_keys
+    keys = NO_KEYS if session.service.local_shard.slots is None else command.routing_keys
     slot = declared_slot(keys, Arguments(arguments if keys is not NO_KEYS else ()))
     _require_slot(session, slot)
     return slot
 
 
 def _require_slot(session: Session, slot: int) -> None:
-    slots = session.service.shards.local.slots
+    slots = session.service.local_shard.slots
     status = Status.OK if slots is None else Status(slots.status(slot))
     if status != Status.OK:
         text = CROSS_SLOT if status == Status.CROSS_SLOT else session.service.shards.redis_error(slot)

@@ -33,7 +33,7 @@ async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
     found: list[int] = []
     async for names in in_chunks(arguments, MAX_FETCHES):
         await session.clients.scripts.fetch(names)
-        found += (int(session.service.commands.scripts.source(name) is not None) for name in names)
+        found += (int(session.service.scripts.source(name) is not None) for name in names)
     return await encode_array(session, found)
 
 

@@ -71,7 +71,7 @@ class Monitor:
         self._switch()
 
     def _switch(self) -> None:
-        self._service.commands.activity.on_script_command = self.record if self._buffers else None
+        self._service.activity.on_script_command = self.record if self._buffers else None
         self._on_switched()
 
     async def poll(self) -> None:

@@ -46,8 +46,8 @@ def log_slow_command(service: NodeService, label: bytes, db: int, words: list[by
         logged_key(key[:SLOW_ARGUMENT_BYTES], is_prefix=len(key) > SLOW_ARGUMENT_BYTES)
         for key in dict.fromkeys(find_keys(words)) if key
     ]}  # fmt: skip
-    if words[0].lower() in (b"evalsha", b"evalsha_ro") and (source := service.commands.scripts.source(words[1])):
+    if words[0].lower() in (b"evalsha", b"evalsha_ro") and (source := service.scripts.source(words[1])):
         details["script"] = escape_bytes(b" ".join(source[: 4 * SLOW_ARGUMENT_BYTES].split())[:SLOW_ARGUMENT_BYTES])
     client = SlowClient(*label.decode(errors="replace").split(" ", 2))
-    service.diagnostics.slow_log.add("redis", client, words, took_us, **details)
-    service.diagnostics.latency.add(latency.COMMAND, took_us / 1e6)
+    service.slow_log.add("redis", client, words, took_us, **details)
+    service.latency.add(latency.COMMAND, took_us / 1e6)

@@ -60,7 +60,7 @@ class Invalidations:
             self.remove(client)
             return
         if not self.trackers:
-            self._service.commands.follow_changes(self)
+            self._service.follow_changes(self)
             self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._check)
         self.trackers[client.id] = self._by_id[tracker.id] = tracker
         tracker.permissions = tracker.permissions or tracker.current_permissions()
@@ -76,7 +76,7 @@ class Invalidations:
         self._update_prefixes(tracker)
         if not self.trackers and self._timer is not None:
             self._timer.cancel()
-            self._service.commands.follow_changes(None)
+            self._service.follow_changes(None)
             self.readers, self._outdated, self.reader_count, self._nbytes = OrderedDict(), deque(), 0, 0
 
     def _update_prefixes(self, tracker: Tracker) -> None:
@@ -176,7 +176,7 @@ class Invalidations:
 
     @property
     def _max_keys(self) -> int:
-        return int(self._service.diagnostics.settings.values[TRACKED_KEYS])
+        return int(self._service.settings.values[TRACKED_KEYS])
 
     @property
     def _has_excess(self) -> bool:

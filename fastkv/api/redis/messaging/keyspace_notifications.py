@@ -117,7 +117,7 @@ class KeyspaceSubscription:
         self._cancels, self._memory_bytes = [], 0
 
     def _notify(self, events: Events) -> None:
-        for channel, message in _messages(events, self._session.service.shards.local.slots):
+        for channel, message in _messages(events, self._session.service.local_shard.slots):
             if self._matches(channel):
                 head = (b"pmessage", self._name) if self._by_pattern else (b"message",)
                 self._session.subscriber.send(*head, channel, message)

@@ -103,7 +103,7 @@ def send(session: Session, channel: bytes, message: bytes, sharded: bool = False
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     session.service.publish(channel, message, session.state.publish_after, sharded=sharded)
     if not sharded:
-        session.service.shards.topology.publish(channel, message)
+        session.service.topology.publish(channel, message)
     local = session.clients.channels.deliver_local(channel, message, sharded)
     return local + session.clients.counts.remote_receiver_count(channel, sharded)
 

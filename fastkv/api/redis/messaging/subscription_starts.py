@@ -21,8 +21,8 @@ class SubscriptionStarts:
 
     def begin(self) -> Start:
         """Return the start of the subscriptions that a client requests now."""
-        commands, loop = self._service.commands, asyncio.get_running_loop()
-        start = Start(commands.commit_index_bound())
+        loop = asyncio.get_running_loop()
+        start = Start(self._service.commit_index_bound())
         self._channels.starts_known = is_known = loop.create_future()
 
         def found(index: int) -> None:
@@ -30,7 +30,7 @@ class SubscriptionStarts:
             start.index = index
             is_known.set_result(None)
 
-        give_up = commands.fetch_commit_index(found)
+        give_up = self._service.fetch_commit_index(found)
         timer = loop.call_later(WAIT_S, give_up)
         self._service.held_messages.call_when_delivered(partial(setattr, start, "follows_held", False))
         if not self._pending:

@@ -31,7 +31,7 @@ class ScriptViewer:
     def __init__(self, clients: ClientRegistry, db: int) -> None:
         config = clients.service.config
         port = config.server.redis_port or config.server.raft_port
-        if clients.service.shards.local.slots is not None:
+        if clients.service.local_shard.slots is not None:
             port = config.server.redis_cluster_port or port
         self.clients = clients
         self.service = clients.service

@@ -21,7 +21,7 @@ class ScriptSharing:
 
     def __init__(self, service: NodeService) -> None:
         self._peers = service.peers
-        self._scripts = service.commands.scripts
+        self._scripts = service.scripts
         self._fetches: dict[bytes, asyncio.Task[None]] = {}
         """The fetch in progress for each name, which all commands that need the script share."""
         self.flushes = ScriptFlushes(self._scripts, service.peers)

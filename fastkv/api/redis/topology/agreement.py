@@ -14,7 +14,7 @@ def is_uninformed(session: Session) -> bool:
     masters = session.clients.masters
     if not session.info.on_cluster_port or not masters.is_new:
         return False
-    return masters.is_starting or not session.service.shards.topology.has_polled
+    return masters.is_starting or not session.service.topology.has_polled
 
 
 async def wait_until_informed(session: Session, name: bytes) -> CommandError | None:

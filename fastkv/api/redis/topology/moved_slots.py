@@ -63,7 +63,7 @@ class SlotFollower:
             if not slots.serves(name):
                 moved |= 1 << slot_of(name)
         local.is_unsubscribing = moved != 0
-        if local.role == ACTIVE and local.node.shard.leads:      # other clients are being redirected
+        if local.role == ACTIVE and local.leads:      # other clients are being redirected
             moved |= slots.record.released
         if moved:
             self._leaving = self._clients.service.peers.spawn(self._leave(moved))

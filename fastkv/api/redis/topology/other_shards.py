@@ -12,7 +12,7 @@ def _is_confirmed_down(service: NodeService, name: str) -> bool:
     Some clients stop using a shard that has the flag `fail`, so one broken link must not set it. Only shards that reach
     this one count, which also excludes those of release 0.5, because they do not report which shards they reach.
     """
-    topology = service.shards.topology
+    topology = service.topology
     witnesses = [each for each in topology.current.values() if service.shards.name in each.responding]
     reports = 1 + sum(name not in each.responding for each in witnesses)
     return 2 * reports > 1 + len(topology.others)
@@ -20,7 +20,7 @@ def _is_confirmed_down(service: NodeService, name: str) -> bool:
 
 def describe_others(service: NodeService) -> list[Shard]:
     """Return the other shards. One that is down keeps its slots and its primary, or clients would connect to none."""
-    topology, found = service.shards.topology, []
+    topology, found = service.topology, []
     for shard in topology.nearby:
         remote = topology.remotes[shard.name]
         offline = remote.description.offline if remote.description else []

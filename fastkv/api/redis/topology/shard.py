@@ -82,16 +82,16 @@ def describe_shard(clients: ClientRegistry) -> Shard:
     master = topology.master.node_id if topology.master and not is_mixed else ""
     candidates = (nodes[name] for name in (master, status.leader, *nodes) if name in nodes and nodes[name].is_online)
     epoch, owned = status.term, ALL_SLOTS
-    if (slots := clients.service.shards.local.slots) is not None:
+    if (slots := clients.service.local_shard.slots) is not None:
         epoch, owned = slots.record.own.epoch, slots.record.own.slots
         if slots.is_standby or slots.is_restored:       # a standby holds the commands for the released slots
-            owned = 0 if slots.is_restored else missing_slots(clients.service.shards.topology.others)
+            owned = 0 if slots.is_restored else missing_slots(clients.service.topology.others)
     return Shard(list(dict.fromkeys(nodes.values())), next(candidates, None), epoch, owned)
 
 
 def last_primary(clients: ClientRegistry, own: Shard) -> ShardNode:
     """Return the primary that other nodes name for this shard, while this node is cut off or has no majority."""
-    name, topology = clients.service.config.cluster.name, clients.service.shards.topology
+    name, topology = clients.service.config.cluster.name, clients.service.topology
     site = clients.service.status().site
     polled = [shard.within([site]) for each in topology.current.values() for shard in each.shards]
     for member in [shard.nodes[0] for shard in polled if shard.name == name and shard.nodes]:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 def check_slot(session: Session, names: Iterable[bytes]) -> None:
     """Raise CROSSSLOT or MOVED unless the keys or shard channels are in one slot of this shard."""
-    if (slots := session.service.shards.local.slots) is None:
+    if (slots := session.service.local_shard.slots) is None:
         return
     by_slot = {slot_of(name): name for name in names}
     if len(by_slot) > 1:

@@ -61,7 +61,7 @@ def test_a_setting_also_has_valkey_s_name_and_its_own(conn, name):
 def test_latency_keeps_the_spikes_above_the_threshold(served, conn):
     conn.replies("config set latency-monitor-threshold 100000", "latency reset")       # a busy machine has real spikes
     for event, seconds in (("command", 99), ("event-loop-stall", 250)):
-        served.service.diagnostics.latency.add(event, seconds)
+        served.service.latency.add(event, seconds)
     ((name, at, *durations),) = conn("latency latest")
     assert (name, durations) == (b"event-loop-stall", [250_000] * 2)
     assert conn("latency history event-loop-stall") == [[at, 250_000]]
@@ -90,7 +90,7 @@ def test_info_counts_what_clients_have_done(served):
 
 def test_info_counts_the_commands_of_scripts_and_the_kinds_of_clients(served, conn):
     conn("eval", "redis.call('set', 'k', 'v') redis.pcall('incr', 'k') redis.call('incr', 'n')", 0)
-    served.service.commands.scripts.budget_bytes = 10
+    served.service.scripts.budget_bytes = 10
     conn("script load return"), conn("watch a b"), served.connect()("subscribe c")
     assert set(conn("info all").decode().splitlines()) > {
         "cmdstat_incr:calls=2,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=1", "evicted_scripts:1",

@@ -41,7 +41,7 @@ def load(nodes, source):
 
 def is_cached(node, sha):
     """Look without fetching."""
-    return node.runtime.service.commands.scripts.source(sha.encode()) is not None
+    return node.runtime.service.scripts.source(sha.encode()) is not None
 
 
 @pytest.mark.integration
@@ -93,7 +93,7 @@ def test_a_node_that_was_cut_off_flushes_when_it_returns(cluster, nodes, keeps_l
 @pytest.mark.integration
 def test_a_node_fetches_any_number_of_scripts(nodes):
     sources = [b"return %d" % number for number in range(100, 300)]
-    nodes[0].call(lambda: [nodes[0].runtime.service.commands.scripts.add(source) for source in sources])
+    nodes[0].call(lambda: [nodes[0].runtime.service.scripts.add(source) for source in sources])
     assert all(call(nodes[1], "SCRIPT EXISTS", *(hashlib.sha1(source).hexdigest() for source in sources)))
 
 

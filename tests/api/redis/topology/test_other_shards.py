@@ -23,6 +23,6 @@ def test_a_majority_turns_a_suspicion_into_a_failure(reached, has_failed):
     remotes = {each.name: SimpleNamespace(description=current.get(each.name), is_down=False) for each in others}
     remotes["b"].is_down = True
     topology = SimpleNamespace(others=others, nearby=others, remotes=remotes, current=current)
-    down, *healthy = describe_others(SimpleNamespace(shards=SimpleNamespace(name="a", topology=topology)))
+    down, *healthy = describe_others(SimpleNamespace(shards=SimpleNamespace(name="a"), topology=topology))
     assert (down.primary.is_online, down.is_suspected) == (not has_failed, not has_failed)
     assert all(shard.primary.is_online and not shard.is_suspected for shard in healthy)
