@@ -25,14 +25,17 @@ from tests.framework import template
 ROOT = Path(__file__).parents[2]
 SCRIPTS = {str(ROOT / "tests/shards/operator/launcher.py")}
 """Scripts that end by running the `fastkv` command."""
+COMMON_MODULES = ("fastkv.cli.error_handling", "fastkv.cli.empty_values", "encodings.idna", "uvloop")
 NODE_MODULES = (
-    "fastkv.cli.serve", "fastkv.cli.error_handling", "fastkv.server.startup", "fastkv.server.runtime",
-    "fastkv.api.etcd.server", "fastkv.server.etcd_metrics",
+    *COMMON_MODULES, "fastkv.cli.serve", "fastkv.server.startup", "fastkv.server.runtime", "fastkv.api.etcd.server",
+    "fastkv.net.chain", "argon2",
 )  # fmt: skip
 COMMAND_MODULES = (
-    "fastkv.cli.error_handling", "fastkv.cli.kv", "fastkv.cli.cluster", "fastkv.cli.snapshot", "fastkv.cli.inspect",
+    *COMMON_MODULES, "fastkv.cli.kv", "fastkv.cli.cluster", "fastkv.cli.snapshot", "fastkv.cli.inspect",
     "fastkv.cli.shard.command", "fastkv.cli.site.command", "fastkv.cli.import_export.import_command",
+    "fastkv.offline.restore", "fastkv.offline.report", "rich.console",
 )  # fmt: skip
+"""What the templates import. A fork imports any other module itself."""
 NODE_TEMPLATES = 3
 """Nodes use these in turn. A template's forks share its hash seeds, which could hide a divergence of replicas."""
 READ_AT_START = re.compile(
@@ -71,7 +74,7 @@ class Template:
         with open(reading, "rb") as report, adopting_orphans():
             with open(writing, "wb"):
                 socket.send_fds(self._requests, [request], [writing, *descriptors])
-            pid = report.read()     # the template closes its copy once the fork has been adopted
+            pid = report.read()     # the fork writes it once it has been adopted
         if not pid:
             raise ChildProcessError("the launcher's template did not fork; see the captured standard error")
         return int(pid)
@@ -134,7 +137,7 @@ class Launcher:
 
     def _find_template(self, key: tuple) -> Template:
         state = read_inherited_state()
-        if key in self._templates and self._templates[key].state != state:
+        if (old := self._templates.get(key)) and (old.state != state or old.process.poll() is not None):
             self._templates.pop(key).close()
         if key not in self._templates:
             self._templates[key] = Template(key[0], self._variables | {"PYTHONPATH": str(ROOT)}, state)

@@ -15,6 +15,7 @@ import runpy
 import socket
 import sys
 import threading
+import time
 
 MAX_REQUEST_BYTES = 128 << 10
 MAX_DESCRIPTORS = 64
@@ -38,8 +39,11 @@ def fork_for_each_request(requests: socket.socket) -> tuple[dict, list[int]]:
         if not message:
             os._exit(0)
         if (parent := os.fork()) == 0:
+            parent = os.getpid()
             if os.fork():
                 os._exit(0)
+            while os.getppid() == parent:
+                time.sleep(0.001)
             requests.close()
             return json.loads(message), descriptors
         os.waitpid(parent, 0)

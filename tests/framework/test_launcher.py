@@ -90,6 +90,15 @@ def test_a_fork_inherits_a_changed_limit(script):
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+def test_a_template_that_has_died_is_replaced(launcher, script):
+    command = script("print('done')")
+    run(command)
+    template = launcher._templates[module.COMMAND_MODULES, 0].process
+    template.kill()
+    template.wait()
+    assert run(command) == (0, "done\n", "")
+
+
 def test_concurrent_forks_have_their_own_random_numbers(script):
     command = script("import random; print(random.getrandbits(128))")
     with ThreadPoolExecutor(8) as pool:
