@@ -25,7 +25,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "storage": {"_core", *LEAVES},
     "wire": {"_core", *LEAVES},
     "kv": {"_core", "wire", *LEAVES},
-    "net": set(),
+    "net": {"support"},
     "node": {*LOWER, *LEAVES},
     "service": {"net", "node", *LOWER, *LEAVES},
     "api": {"net", "node", "service", *LOWER, *LEAVES},

@@ -4,7 +4,6 @@ Anyone who has the CA key can issue a node certificate. Keep it on one well-admi
 """
 
 import ipaddress
-import os
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -16,6 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from fastkv.net.certificates import WILDCARD_NODE, node_uri
 from fastkv.net.chain import is_issuer, uris_of
+from fastkv.support.fsync import write_durably
 
 _PublicKey = ec.EllipticCurvePublicKey
 
@@ -54,8 +54,8 @@ class CertificateAuthority:
             .add_extension(_usage(signs=True), critical=True)
         )
         authority = cls(directory, builder.sign(key, hashes.SHA256()), key)
-        write_atomically(directory / CA_KEY, _key_pem(key), 0o600)
-        write_atomically(directory / CA_CERT, authority._certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+        write_durably(directory / CA_KEY, _key_pem(key), 0o600)
+        write_durably(directory / CA_CERT, authority._certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return authority
 
     @classmethod
@@ -112,7 +112,7 @@ class CertificateAuthority:
         for extension in old.extensions:
             if not isinstance(extension.value, x509.SubjectKeyIdentifier):
                 builder = builder.add_extension(extension.value, extension.critical)
-        write_atomically(path, builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM), 0o644)
+        write_durably(path, builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM), 0o644)
         return True
 
     def _issue(
@@ -137,8 +137,8 @@ class CertificateAuthority:
         certificate = builder.sign(self._key, hashes.SHA256())
         path = self._new_path(name)
         _check_replaceable(path, certificate)
-        write_atomically(path.with_suffix(".key"), _key_pem(key), 0o600)
-        write_atomically(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+        write_durably(path.with_suffix(".key"), _key_pem(key), 0o600)
+        write_durably(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return path
 
 
@@ -202,14 +202,3 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-
-
-def write_atomically(path: Path, content: bytes, mode: int) -> None:
-    """Write a file atomically. It is created with `mode`, so a key never has wider permissions."""
-    new = path.with_name(f".{path.name}.new")
-    new.unlink(missing_ok=True)
-    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    new.replace(path)

@@ -16,9 +16,9 @@ from fastkv.model.shard_map import ALL_SLOTS
 from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
 from fastkv.storage.backup_format import Backup, Progress, Stage, StreamInfo, no_progress, read_backup, silent_stage
 from fastkv.storage.backup_pipe import PipeWriter
-from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb.format import encode_identity
 from fastkv.support.file_kinds import BBOLT, identify_file
+from fastkv.support.fsync import is_disk_full
 from fastkv.wire.backup import BackupOffer
 
 if TYPE_CHECKING:

@@ -5,7 +5,6 @@ Names are relative, with at most one slash. The methods raise StorageError or OS
 
 import hashlib
 import json
-import os
 import shutil
 import subprocess
 import tempfile
@@ -18,7 +17,7 @@ from fastkv.errors import BadBackup, StorageError
 from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
 from fastkv.storage.backup_format import read_backup, rename_no_replace
 from fastkv.storage.file_permissions import chown_to_owner
-from fastkv.storage.fsync import sync_directory, sync_file
+from fastkv.support.fsync import create_durably, sync_directory
 
 SET_PREFIX = "shards-"
 """How the name of a directory with the backups of all shards begins."""
@@ -72,20 +71,18 @@ class Directory:
             target.parent.mkdir(exist_ok=True)
             rename_no_replace(file, target)
             file.unlink(missing_ok=True)
-            self._sync_name(target)
+            sync_directory(target.parent)
+            sync_directory(self._path)
         chown_to_owner(self._path, target, target.parent)
 
     def write(self, name: str, content: bytes) -> None:
         """Create or replace a small file, atomically and durably."""
         target = self._path / name
         unfinished = target.with_suffix(".tmp")
-        with unfinished.open("wb") as file:
+        with create_durably(target, unfinished=unfinished) as file:
             file.write(content)
-            file.flush()
-            sync_file(file.fileno())
-        chown_to_owner(self._path, unfinished)
-        unfinished.replace(target)
-        self._sync_name(target)
+            chown_to_owner(self._path, unfinished)
+        sync_directory(self._path)
 
     def remove(self, name: str) -> None:
         """Remove a file, and its set's directory if that is then empty."""
@@ -93,11 +90,6 @@ class Directory:
         path.unlink(missing_ok=True)
         if path.parent != self._path and not any(path.parent.iterdir()):
             path.parent.rmdir()
-
-    def _sync_name(self, file: Path) -> None:
-        if hasattr(os, "O_DIRECTORY"):      # Windows cannot sync a directory
-            sync_directory(file.parent)
-            sync_directory(self._path)
 
 
 class Remote:

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv._core.log.wal_writer import WalWriter
-from fastkv.storage.fsync import sync_file
 from fastkv.storage.wal.segments import fill_with_zeros, reserve_space
 from fastkv.storage.write_back import CHUNK_BYTES, Throttle, write_back
+from fastkv.support.fsync import sync_file
 
 LOG_BYTES = 16 << 20
 CHECKPOINT_BYTES = 64 << 20

@@ -29,8 +29,8 @@ from fastkv.offline.bbolt_writer import write_bbolt
 from fastkv.storage.backup_contents import read_file_contents
 from fastkv.storage.backup_file import PART_SUFFIX, verify_backup
 from fastkv.storage.backup_format import Backup, Progress, Stage, rename_no_replace, silent_stage
-from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.lmdb.views import read_image
+from fastkv.support.fsync import is_disk_full, sync_directory, sync_file
 
 _EMPTY_BUCKETS = (b"alarm", b"auth", b"authRoles", b"authUsers", b"cluster", b"members", b"members_removed")
 _PROGRESS_KEYS = 1000

@@ -14,10 +14,10 @@ from fastkv.model.raft_log_types import HardState
 from fastkv.offline import postgres
 from fastkv.storage.archive import end_runs
 from fastkv.storage.directory import HISTORY_NAME, REJOIN_FILE, DataDirectory
-from fastkv.storage.fsync import sync_directory, write_durably
 from fastkv.storage.wal.format import MIN_SEGMENT_BYTES, log_identity
 from fastkv.storage.wal.recovery import scan
 from fastkv.storage.wal.wal import Wal
+from fastkv.support.fsync import sync_directory, write_durably
 
 DATA = ("store.ready", "store.part", "store.old", "snapshots", "store", "wal", HISTORY_NAME)
 

@@ -20,8 +20,8 @@ from pathlib import Path
 from fastkv.offline.check import COPY, IDENTITY, LOG, STORE, CheckReport
 from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, HISTORY_NAME
 from fastkv.storage.file_permissions import chown_to_owner
-from fastkv.storage.fsync import sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, write_identity
+from fastkv.support.fsync import sync_directory
 
 NOTHING, COPIES, REPLAY, FETCH, NEW_MEMBER = "nothing", "copies", "replay", "fetch", "new member"
 DATA = ("wal", "store", "store.part", "store.ready", "store.old", "snapshots", HISTORY_NAME)

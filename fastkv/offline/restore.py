@@ -57,7 +57,6 @@ from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
 from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
 from fastkv.storage.directory import SECURED_FILE, DataDirectory
 from fastkv.storage.file_permissions import chown_for_node, create_for_node
-from fastkv.storage.fsync import sync_directory, sync_file, write_durably
 from fastkv.storage.identity import IDENTITY_FILE
 from fastkv.storage.lineage import Lineage
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
@@ -74,6 +73,7 @@ from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_ori
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 from fastkv.support.file_kinds import BBOLT, identify_file
+from fastkv.support.fsync import sync_directory, sync_file, write_durably
 
 INDEX_BUMP = 1_000_000_000
 """Added to the log index, which names a session below protocol version 3, and a lease below version 11."""

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from fastkv.offline.repair import DATA, quarantine_path, renew_identity
 from fastkv.storage.directory import DataDirectory
-from fastkv.storage.fsync import sync_directory, write_durably
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
+from fastkv.support.fsync import sync_directory, write_durably
 
 log = logging.getLogger(__name__)
 

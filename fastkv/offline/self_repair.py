@@ -13,12 +13,12 @@ from fastkv.config import NodeConfig
 from fastkv.errors import DamagedStore, StorageError
 from fastkv.raft import Membership
 from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, LAST_CORRUPTION_FILE, DataDirectory
-from fastkv.storage.fsync import sync_directory
 from fastkv.storage.lmdb.format import CHECKSUMS_FILE, CORRUPT_FILE, DATA_FILE, LOCK_FILE, decode_meta
 from fastkv.storage.lmdb.verify import read_raw_meta
 from fastkv.storage.wal.check import check_log
 from fastkv.storage.wal.format import log_identity
 from fastkv.storage.wal.recovery import with_repair_hint
+from fastkv.support.fsync import sync_directory
 
 log = logging.getLogger(__name__)
 

@@ -14,12 +14,12 @@ from fastkv.offline.check import check
 from fastkv.raft import Membership
 from fastkv.storage.backup_format import Progress, Stage
 from fastkv.storage.direct_io import CHUNK_BYTES
-from fastkv.storage.fsync import sync_file
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.time_lag import read_lag
 from fastkv.storage.wal.format import log_identity
 from fastkv.storage.wal.read import read_entries
 from fastkv.storage.wal.recovery import scan
+from fastkv.support.fsync import sync_file
 
 
 class SurvivingNode:

@@ -30,7 +30,6 @@ from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
-from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.history_files import HistoryFiles
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.snapshot import pending_install
@@ -38,6 +37,7 @@ from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.time_lag import LagFile
 from fastkv.storage.wal.wal import Wal
 from fastkv.storage.write_back import Throttle
+from fastkv.support.fsync import is_disk_full
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ import logging
 import shlex
 
 from fastkv.config import NodeConfig
-from fastkv.storage.fsync import is_disk_full, sync_directory, write_durably
+from fastkv.support.fsync import is_disk_full, sync_directory, write_durably
 from fastkv.wire.introduction import SAME_NAME
 
 log = logging.getLogger(__name__)

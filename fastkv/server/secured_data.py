@@ -12,7 +12,7 @@ from fastkv.config import NodeConfig
 from fastkv.errors import ConfigError
 from fastkv.storage.directory import CERTIFIED_FILE
 from fastkv.storage.directory import SECURED_FILE as SECURED_FILE
-from fastkv.storage.fsync import is_disk_full, write_durably
+from fastkv.support.fsync import is_disk_full, write_durably
 
 log = logging.getLogger(__name__)
 

@@ -20,7 +20,7 @@ from fastkv.service.diagnostics.fields import Json
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import REDIS_ROWS
 from fastkv.service.trial import MAX_HOSTS, Finding, TrialRecord, describe_client
-from fastkv.storage.fsync import write_durably
+from fastkv.support.fsync import write_durably
 from fastkv.wire.shards import ACTIVE
 
 log = logging.getLogger(__name__)

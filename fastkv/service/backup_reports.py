@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 from fastkv._core.codes import Status
 from fastkv.errors import StorageError
 from fastkv.node.cluster.admin import AdminCallback
-from fastkv.storage.fsync import write_durably
 from fastkv.storage.wall_clock import ClockSetting
+from fastkv.support.fsync import write_durably
 
 log = logging.getLogger(__name__)
 

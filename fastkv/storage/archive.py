@@ -25,9 +25,9 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from fastkv.storage.fsync import sync_directory, sync_file, write_durably
 from fastkv.storage.wal.recovery import find_segments, segment_path
 from fastkv.storage.wall_clock import ClockSetting
+from fastkv.support.fsync import sync_directory, sync_file, write_durably
 
 log = logging.getLogger(__name__)
 

@@ -20,9 +20,9 @@ from fastkv.errors import BadBackup, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import Backup, Progress, Stage, no_progress, read_backup, silent_stage
 from fastkv.storage.direct_io import CHUNK_BYTES, DirectWriter, open_for_reading
-from fastkv.storage.fsync import sync_file
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 from fastkv.storage.portable_backup import PortableBackupWriter
+from fastkv.support.fsync import sync_file
 
 WRITEBACK_BYTES = 2 << 20
 """Sync a copy at this interval: flushing all of it together would delay the log's syncs."""

@@ -15,7 +15,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from fastkv.storage.fsync import sync_file
+from fastkv.support.fsync import sync_file
 
 ALIGNMENT = 4096
 """The alignment of buffers and file offsets; at least the sector size of any disk."""

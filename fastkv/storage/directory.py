@@ -36,9 +36,9 @@ from typing import Self
 from fastkv.errors import DirectoryInUse, StorageError, WrongDirectory
 from fastkv.storage.file_permissions import check_readable, make_private
 from fastkv.storage.format_versions import check_format_versions
-from fastkv.storage.fsync import NO_SPACE, sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, read_identity, write_identity
 from fastkv.storage.lmdb.prepare import check_lmdb_version
+from fastkv.support.fsync import NO_SPACE, sync_directory
 
 HISTORY_NAME = "history"
 LOCK_NAME = "LOCK"

@@ -23,7 +23,6 @@ from typing import Any, NamedTuple
 
 from fastkv._core.clock import boot_time_ns
 from fastkv._core.state.changes.history import History
-from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.history_segment import (
     HEADER_BYTES,
     cut_segment,
@@ -34,6 +33,7 @@ from fastkv.storage.history_segment import (
     segment_name,
 )
 from fastkv.storage.write_back import start_write_back
+from fastkv.support.fsync import is_disk_full, sync_directory, sync_file
 
 log = logging.getLogger(__name__)
 

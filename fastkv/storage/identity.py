@@ -11,7 +11,7 @@ from pathlib import Path
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import StorageError
-from fastkv.storage.fsync import write_durably
+from fastkv.support.fsync import write_durably
 
 FORMAT = 1
 """The format of the directory as a whole. The log and the store have their own versions."""

@@ -25,8 +25,8 @@ from fastkv.storage.backup_format import (
     encode_trailer,
     rename_no_replace,
 )
-from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.lmdb.format import IDENTITY_KEY, KEY_COUNTS_KEY, META_KEY, count_user_keys, decode_meta
+from fastkv.support.fsync import is_disk_full, sync_directory, sync_file
 
 PART_SUFFIX = ".fkvtmp"
 """Differs from `BackupWriter`'s suffix, because that class removes unfinished files that are not locked."""
@@ -93,8 +93,7 @@ class PortableBackupWriter:
             self._seal(encode_trailer(backup))
             final = name(backup)
             rename_no_replace(self._unfinished, final)
-            if hasattr(os, "O_DIRECTORY"):  # Windows cannot sync a directory
-                sync_directory(self._directory)
+            sync_directory(self._directory)
         except OSError as error:
             self._handle_failure(error)
             raise

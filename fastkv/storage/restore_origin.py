@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.fsync import write_durably
+from fastkv.support.fsync import write_durably
 
 ORIGIN_FILE = "restored_from.json"
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from xxhash import xxh3_64_hexdigest
 
-from fastkv.storage.fsync import write_durably
+from fastkv.support.fsync import write_durably
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv.storage.fsync import SyncFailed
+from fastkv.support.fsync import SyncFailed
 
 CHUNK_BYTES = 1 << 20
 """How much is submitted to the disk at a time."""

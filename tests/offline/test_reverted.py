@@ -29,7 +29,8 @@ def test_after_a_crash_at_any_step_the_node_is_new_and_its_old_data_is_complete(
         (old.store_path / "file").write_text("store")
         reverted.mark(path)
         outcomes = [mock.DEFAULT] * renames + [Crash]
-        with mock.patch("os.rename", wraps=os.rename, side_effect=outcomes) as rename, suppress(Crash):
+        rename = mock.Mock(wraps=os.rename, side_effect=outcomes)
+        with mock.patch.multiple(os, rename=rename, replace=rename), suppress(Crash):
             start(path)
 
         new = start(path)

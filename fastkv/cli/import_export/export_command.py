@@ -31,6 +31,7 @@ from fastkv.import_export.records import LIBRARY_TYPE, from_base64
 from fastkv.import_export.redis.rdb_download import download_rdb
 from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.rdb.target import normalize_target
+from fastkv.support.fsync import create_durably
 from fastkv.wire.resp import ReplyError
 
 REPORT_EVERY = 1000
@@ -350,8 +351,5 @@ def _open_output(file: Path) -> Iterator[BinaryIO]:
         with file.open("wb") as out:
             yield out
     else:
-        file = file.resolve()                       # preserve a symbolic link
-        partial = file.with_name(file.name + ".partial")
-        with partial.open("wb") as out:
+        with create_durably(file.resolve()) as out:     # preserve a symbolic link
             yield out
-        partial.replace(file)

@@ -17,6 +17,7 @@ from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
 from fastkv.cli.polling import polls
 from fastkv.config import HostPort, parse_host_port
 from fastkv.errors import FastKVError
+from fastkv.support.fsync import write_durably
 
 RECORD = "cluster.json"
 STOP_DEADLINE_S = 15.0
@@ -64,9 +65,7 @@ def _write_record(data_dir: Path, nodes: Mapping[str, DetachedNode]) -> None:
         name: {"process": asdict(node.process), "raft": str(node.raft), "http": str(node.http)}
         for name, node in nodes.items()
     }
-    temporary = data_dir / (RECORD + ".tmp")
-    temporary.write_text(json.dumps({"nodes": content}, indent=2) + "\n")
-    temporary.replace(data_dir / RECORD)
+    write_durably(data_dir / RECORD, json.dumps({"nodes": content}, indent=2).encode() + b"\n")
 
 
 def check_not_running(data_dir: Path) -> None:

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from fastkv.support.fsync import write_durably
+
 USER = "admin"
 CA_DAYS = 3650
 NODE_DAYS = 365
@@ -62,7 +64,7 @@ class SecureFiles:
 
         Raises OSError if a file cannot be written, and ValueError if the existing CA is invalid.
         """
-        from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority, write_atomically
+        from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority
         from fastkv.net.certificates import WILDCARD_NODE
 
         if self.ca.exists():
@@ -74,5 +76,5 @@ class SecureFiles:
         for suffix in (".crt", ".key") if is_shard else ():     # a certificate names one cluster
             issued.with_suffix(suffix).replace(self.directory / f"{cluster}{suffix}")
         if not self.password.exists():
-            write_atomically(self.password, f"{secrets.token_hex(16)}\n".encode(), 0o600)
-        write_atomically(self._admin_file, f"{USER}:".encode() + self.password.read_bytes(), 0o600)
+            write_durably(self.password, f"{secrets.token_hex(16)}\n".encode(), 0o600)
+        write_durably(self._admin_file, f"{USER}:".encode() + self.password.read_bytes(), 0o600)

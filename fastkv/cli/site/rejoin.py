@@ -1,6 +1,5 @@
 """`fastkv site rejoin`: saves what only a superseded site has, and then lets its nodes start over as members."""
 
-import os
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -33,6 +32,7 @@ from fastkv.import_export.formats.rdb import find_divergence, is_rdb, read_rdb
 from fastkv.import_export.records import name_key
 from fastkv.import_export.redis.rdb_download import download_rdb
 from fastkv.model.sites import epoch_of
+from fastkv.support.fsync import create_durably
 
 PRINTED_DELETIONS = 20
 
@@ -94,7 +94,7 @@ class Rejoin:
 
     def _save(self, node: Identity, file: Path) -> int:
         """Save the keys that only this node's site has changed, and return their number."""
-        with resp_client_of(node, self._cluster.timeout_s) as client, _create_durably(file) as out:
+        with resp_client_of(node, self._cluster.timeout_s) as client, _create_private(file) as out:
             summary = download_rdb(client, out, lambda nbytes: None, target=None, lost_keys=True)
         self._report(
             f"saved {summary.keys:,} keys that {node.node_id} had changed after revision "
@@ -186,7 +186,7 @@ def _discarded_file(file: Path) -> Path:
 
 
 def _save_discarded(losses: Losses, file: Path) -> None:
-    with _create_durably(file) as out:
+    with _create_private(file) as out:
         for name, relation in losses.differences.items():
             out.write(orjson.dumps({"replaced": f"{name} {relation} the active site"}) + b"\n")
         for key in losses.deletions():
@@ -194,20 +194,10 @@ def _save_discarded(losses: Losses, file: Path) -> None:
 
 
 @contextmanager
-def _create_durably(file: Path) -> Iterator[BinaryIO]:
+def _create_private(file: Path) -> Iterator[BinaryIO]:
     """Yield a file that only its owner can read, and that gets its name once it is complete. Raises StorageError."""
-    partial = file.with_name(file.name + ".partial")
     try:
-        with open(partial, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as out:
+        with create_durably(file, 0o600) as out:
             yield out
-            out.flush()
-            os.fsync(out.fileno())
-        partial.replace(file)
-        if os.name == "posix":
-            directory = os.open(file.parent, os.O_RDONLY)
-            try:
-                os.fsync(directory)
-            finally:
-                os.close(directory)
     except OSError as error:
         raise StorageError(f"cannot write {file}: {error.strerror}. The nodes keep their data") from None

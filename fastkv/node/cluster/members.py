@@ -13,7 +13,7 @@ from fastkv.node.cluster.versions import check_version_supported
 from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
 from fastkv.raft.membership import plan
-from fastkv.storage.fsync import is_disk_full
+from fastkv.support.fsync import is_disk_full
 from fastkv.wire.introduction import JUST_REMOVED, SAME_NAME, Introduction
 from fastkv.wire.members import MemberInfo, Role
 

@@ -20,7 +20,7 @@ from fastkv.model.sites import epoch_of
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.replication.catch_up import SILENT_TIMEOUTS
 from fastkv.node.replication.snapshot_attempts import LOG_DELETED, SnapshotAttempts
-from fastkv.storage.fsync import is_disk_full
+from fastkv.support.fsync import is_disk_full
 from fastkv.wire.peer import (
     SnapshotChunk,
     SnapshotRequest,

@@ -16,10 +16,10 @@ from pathlib import Path
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from fastkv._core.state.store.page_checksums import ENTRY_BYTES, Owner, PageChecksums
-from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb.commit import META_BYTES, META_OFFSET, META_PAGES, SECTOR_BYTES, confirmed_sector
 from fastkv.storage.lmdb.format import CHECKSUMS_FILE
 from fastkv.storage.lmdb.verify import NO_LIMIT, MetaPage, meta_of, raise_corrupt, read_metas, verify
+from fastkv.support.fsync import is_disk_full
 
 log = logging.getLogger(__name__)
 

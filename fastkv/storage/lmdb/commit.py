@@ -26,9 +26,9 @@ import lmdb
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import StorageError
-from fastkv.storage.fsync import NO_SPACE, SyncFailed, sync_file
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
 from fastkv.storage.write_back import Throttle, write_back
+from fastkv.support.fsync import NO_SPACE, SyncFailed, sync_file
 
 META_OFFSET = 16
 """The offset of the meta in its page, after the page header."""

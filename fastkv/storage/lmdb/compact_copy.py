@@ -17,7 +17,6 @@ from pathlib import Path
 import lmdb
 
 from fastkv.kv.store import Changes, StoreMeta
-from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.lmdb.checksums import StoreChecksums
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
@@ -34,6 +33,7 @@ from fastkv.storage.lmdb.prepare import create
 from fastkv.storage.lmdb.snapshot import READERS, reserve_lock_file
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
+from fastkv.support.fsync import sync_directory, sync_file
 
 CHUNK_BYTES = 4 << 20
 KEY_BYTES = 128

@@ -8,10 +8,10 @@ import os
 import threading
 from collections.abc import Callable
 
-from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.interfaces import DiskUsage
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.support.fsync import disk_bytes
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import lmdb
 
 from fastkv.errors import StorageError
-from fastkv.storage.fsync import NO_SPACE, is_disk_full
+from fastkv.support.fsync import NO_SPACE, is_disk_full
 
 GROWTH_BYTES = 1 << 20
 NO_SPACE_TEXTS = tuple(os.strerror(number) for number in sorted(NO_SPACE))

@@ -11,11 +11,11 @@ from collections.abc import Callable, Sequence
 
 import lmdb
 
-from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.commit import read_page_bytes
 from fastkv.storage.lmdb.verify import read_free_pages
 from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
+from fastkv.support.fsync import disk_bytes
 
 log = logging.getLogger(__name__)
 

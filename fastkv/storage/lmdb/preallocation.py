@@ -3,8 +3,8 @@
 import ctypes
 import os
 
-from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb.verify import MetaPage, read_metas
+from fastkv.support.fsync import disk_bytes
 
 KEEP_SIZE, PUNCH_HOLE = 1, 2
 """Flags of fallocate(2), which `os` does not offer."""

@@ -16,9 +16,9 @@ from pathlib import Path
 import lmdb
 
 from fastkv.errors import StorageError
-from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.lmdb.commit import rollback_interrupted
 from fastkv.storage.lmdb.format import DATA_FILE, DATABASES, NAMED_DATABASES
+from fastkv.support.fsync import sync_directory, sync_file
 
 FIRST_MAP_BYTES = 1 << 20
 """The map size of a new store. The real limit is set when the store is opened."""

@@ -9,8 +9,8 @@ import mmap
 import os
 
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
-from fastkv.storage.fsync import sync_file
 from fastkv.storage.lmdb.checksums import StoreChecksums
+from fastkv.support.fsync import sync_file
 
 log = logging.getLogger(__name__)
 

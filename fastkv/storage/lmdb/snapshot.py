@@ -36,7 +36,6 @@ from xxhash import xxh3_64
 
 from fastkv.errors import StorageError
 from fastkv.kv.store import SnapshotInfo, SnapshotRefused, StoreFull, StoreMeta
-from fastkv.storage.fsync import SyncFailed, sync_directory, sync_file
 from fastkv.storage.lmdb.checksums import StoreChecksums
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space
 from fastkv.storage.lmdb.format import (
@@ -55,6 +54,7 @@ from fastkv.storage.lmdb.format import KIND as KIND
 from fastkv.storage.lmdb.prepare import make_durable
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
+from fastkv.support.fsync import SyncFailed, sync_directory, sync_file
 
 INFO_FILE = "info.json"
 READERS = 128

@@ -40,7 +40,6 @@ from fastkv.kv.store import (
     StorePinned,
     StoreUnavailable,
 )
-from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation, startup_check
 from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.checksums import StoreChecksums, check_at_start
@@ -77,6 +76,7 @@ from fastkv.storage.lmdb.verify import measure_keys, raise_corrupt, read_leased_
 from fastkv.storage.lmdb.views import LmdbView, SharedReader, StoreTrees, map_address
 from fastkv.storage.lmdb.write_batches import reading_first, write_entries, write_in_batches
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
+from fastkv.support.fsync import disk_bytes
 from fastkv.support.invariants import require
 
 log = logging.getLogger(__name__)

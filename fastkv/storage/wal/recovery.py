@@ -24,7 +24,6 @@ from fastkv._core.log.entry import EntryBatch
 from fastkv.errors import DamagedLog, StorageError, WrongDirectory
 from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.storage.direct_io import read_into_memory
-from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.wal.format import (
     ALIGNMENT,
     MIN_SEGMENT_BYTES,
@@ -45,6 +44,7 @@ from fastkv.storage.wal.format import (
 )
 from fastkv.storage.wal.index import EXTENT_BYTES, LogIndex
 from fastkv.storage.wal.seal import read_seal
+from fastkv.support.fsync import sync_directory, sync_file
 
 WIPED_BYTES = 1 << 20
 """How many bytes recovery zeroes after the last header of a torn write."""

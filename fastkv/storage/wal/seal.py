@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv.storage.fsync import NO_SPACE, sync_directory, sync_file
+from fastkv.support.fsync import NO_SPACE, sync_directory, sync_file
 
 FILE = "sealed"
 VERSION = 1

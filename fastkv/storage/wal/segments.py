@@ -18,10 +18,10 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
-from fastkv.storage.fsync import disk_bytes, is_disk_full, sync_directory, sync_file
 from fastkv.storage.wal.format import ALIGNMENT
 from fastkv.storage.wal.recovery import Region, find_segments, overwrite, segment_path
 from fastkv.storage.write_back import SyncStats, Throttle, lower_io_priority
+from fastkv.support.fsync import disk_bytes, is_disk_full, sync_directory, sync_file
 
 FILL_BYTES = 1 << 20
 """Zeros written per sync. Syncing a whole segment would delay the log's own syncs by tens of milliseconds."""

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import commit as lmdb_commit
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
+from fastkv.support.fsync import SyncFailed
 from tests.storage.stores import OpenStore, changes_of, meta_at, state_at
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.errors import can_grow
+from fastkv.support.fsync import disk_bytes
 from tests.framework.cluster import eventually
 from tests.storage.stores import OpenStore
 

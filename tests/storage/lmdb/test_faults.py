@@ -15,8 +15,8 @@ import lmdb
 import pytest
 
 from fastkv.kv.store import Changes, StoreFull, StoreMeta
-from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb.errors import is_no_space
+from fastkv.support.fsync import SyncFailed
 from tests.storage.postgres.engines import Engine
 from tests.storage.stores import Items, OpenStore, state_at
 
@@ -129,7 +129,7 @@ def test_an_io_error_is_not_treated_as_a_full_disk(tmp_path: Path) -> None:
 LIMITED = """
 import pathlib, resource, sys
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.fsync import SyncFailed
+from fastkv.support.fsync import SyncFailed
 from tests.storage.stores import OpenStore
 
 with OpenStore(pathlib.Path(sys.argv[1])) as opened:
@@ -165,7 +165,7 @@ def test_a_file_that_may_not_grow_is_a_full_disk(tmp_path: Path) -> None:
 CRAMPED = """
 import pathlib, resource, sys
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.fsync import SyncFailed
+from fastkv.support.fsync import SyncFailed
 from tests.storage.stores import OpenStore
 
 with OpenStore(pathlib.Path(sys.argv[1]), map_bytes=1 << 24) as opened:

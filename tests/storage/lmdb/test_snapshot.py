@@ -14,11 +14,11 @@ import pytest
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.kv.store import Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, StoreMeta
-from fastkv.storage.fsync import SyncFailed, disk_bytes
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.verify import StoreReport
+from fastkv.support.fsync import SyncFailed, disk_bytes
 from tests.framework.cluster import eventually
 from tests.storage.snapshots import finish, numbered, snapshot_of, whole
 from tests.storage.stores import OpenStore

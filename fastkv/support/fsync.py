@@ -8,7 +8,10 @@ was acknowledged, and space may become available.
 
 import errno
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO
 
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """A full disk, an exceeded quota or the file size limit: conditions that can clear."""
@@ -28,6 +31,8 @@ def sync_file(fd: int, *, data_only: bool = False) -> None:
 
 def sync_directory(directory: Path) -> None:
     """Make the creations, renames and removals in a directory durable. Raises SyncFailed."""
+    if not hasattr(os, "O_DIRECTORY"):      # Windows cannot sync a directory
+        return
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         sync_file(fd)
@@ -35,15 +40,26 @@ def sync_directory(directory: Path) -> None:
         os.close(fd)
 
 
-def write_durably(path: Path, content: bytes) -> None:
-    """Write a small file atomically and durably. Raises OSError or SyncFailed."""
-    unfinished = path.with_suffix(".tmp")
-    with unfinished.open("wb") as file:
-        file.write(content)
+@contextmanager
+def create_durably(path: Path, mode: int = 0o666, *, unfinished: Path | None = None) -> Iterator[BinaryIO]:
+    """Yield a new file that replaces `path` atomically and durably if the block succeeds. Raises OSError or SyncFailed.
+
+    Until then, and after a failure, the file is named `unfinished`, by default `path` with ".partial" appended.
+    """
+    unfinished = unfinished or path.with_name(f"{path.name}.partial")
+    unfinished.unlink(missing_ok=True)      # an earlier attempt's file would keep its permissions
+    with open(unfinished, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        yield file
         file.flush()
         sync_file(file.fileno())
-    unfinished.rename(path)
+    unfinished.replace(path)
     sync_directory(path.parent)
+
+
+def write_durably(path: Path, content: bytes, mode: int = 0o666) -> None:
+    """Write a small file atomically and durably. Raises OSError or SyncFailed."""
+    with create_durably(path, mode, unfinished=path.with_suffix(".tmp")) as file:
+        file.write(content)
 
 
 def disk_bytes(stat: os.stat_result) -> int:
