@@ -45,38 +45,6 @@ done
 
 selected() { [[ " ${tiers[*]} " == *" $1 "* ]]; }
 
-# -- prerequisites -------------------------------------------------------------------------------------------------------
-
-programs=()
-if selected integration; then
-    programs+=(curl git jq valgrind strace fusermount3 mkfs.ext4 ip nft pgrep groff promtool redis-server libnghttp2)
-    programs+=(h2load haproxy postgresql pgbouncer npm php ruby chromium systemd-analyze)
-    programs+=(helm redis-clients etcd kube-apiserver)
-    # Redis 7.4 is the reference, except for newer commands, and for other servers' own forms of stored data.
-    programs+=(redis-server-7.4 redis-server-8.8)
-fi
-if selected long; then
-    programs+=(go sidekiq prometheus-redis-exporter)
-    programs+=(valkey-server-9.1 rejson.so nginx weed rclone coredns cnitool actionlint)
-    # Only root can start an engine; without one, the Docker tests are skipped.
-    [[ $EUID -ne 0 ]] || programs+=(dockerd docker-compose debootstrap iptables)
-fi
-[[ ${#programs[@]} -eq 0 ]] || "$ROOT/scripts/provide.sh" "${programs[@]}"
-use_cached_programs
-
-if selected integration; then
-    install_fastkv dev
-elif selected short; then
-    install_fastkv test
-else # mypyc takes a minute, and the sources run at once
-    install_fastkv dev core
-    mypyc_is_current || export FASTKV_INTERPRETED=1
-fi
-
-cd "$ROOT"
-export PATH="$VENV/bin:$PATH"
-mkdir -p build
-
 # -- running steps -------------------------------------------------------------------------------------------------------
 
 failures=$(mktemp)
@@ -105,6 +73,46 @@ finish_background() {
     background=''
     cat build/background.log
 }
+
+# -- prerequisites -------------------------------------------------------------------------------------------------------
+
+cd "$ROOT"
+mkdir -p build
+
+# Downloads leave the cores idle. If this early attempt fails, the step that builds the release reports it.
+try_previous_release() { nice "$VENV/bin/python" -m tests.fixtures.checkouts || true; }
+if selected integration && _has_core; then in_background try_previous_release; fi
+
+programs=()
+if selected integration; then
+    programs+=(curl git jq valgrind strace fusermount3 mkfs.ext4 ip nft pgrep groff promtool redis-server libnghttp2)
+    programs+=(h2load haproxy postgresql pgbouncer npm php ruby chromium systemd-analyze)
+    programs+=(helm redis-clients etcd kube-apiserver)
+    # Redis 7.4 is the reference, except for newer commands, and for other servers' own forms of stored data.
+    programs+=(redis-server-7.4 redis-server-8.8)
+fi
+if selected long; then
+    programs+=(go sidekiq prometheus-redis-exporter)
+    programs+=(valkey-server-9.1 rejson.so nginx weed rclone coredns cnitool actionlint)
+    # Only root can start an engine; without one, the Docker tests are skipped.
+    [[ $EUID -ne 0 ]] || programs+=(dockerd docker-compose debootstrap iptables)
+fi
+[[ ${#programs[@]} -eq 0 ]] || "$ROOT/scripts/provide.sh" "${programs[@]}"
+use_cached_programs
+
+if selected integration; then
+    install_fastkv dev
+elif selected short; then
+    install_fastkv test
+else # mypyc takes a minute, and the sources run at once
+    install_fastkv dev core
+    mypyc_is_current || export FASTKV_INTERPRETED=1
+fi
+
+[[ -z $background ]] || finish_background
+export PATH="$VENV/bin:$PATH"
+
+# -- running pytest ------------------------------------------------------------------------------------------------------
 
 ran_tests=$(mktemp -u)
 
@@ -152,18 +160,16 @@ lint_cython() {
     cython-lint --no-pycodestyle fastkv && return "$status"
 }
 
-# One worker more than there are cores, because tests wait for sockets and timers.
-workers=$(($(nproc) + 1))
-
+# More workers than cores, because tests wait for sockets and timers, and those with real clusters wait most.
 short_tests() {
     local tiers=(short)
-    run_pytest -n "$workers" --dist worksteal -m "$chosen"
+    run_pytest -n "$(($(nproc) + 1))" --dist worksteal -m "$chosen"
 }
 
 # These share clusters. loadgroup takes quadratic time in the number of tests.
 slow_tests() {
     local tiers=("${tiers[@]/short/integration}")
-    run_pytest -n "$workers" --dist loadgroup -m "$chosen and not alone"
+    run_pytest -n "$(($(nproc) + 2))" --dist loadgroup -m "$chosen and not alone"
 }
 
 quiet_tests() {

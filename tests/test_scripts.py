@@ -323,6 +323,16 @@ def test_the_integration_tier_names_the_programs_that_it_cannot_install(bare: Pa
     assert "PHP with phpredis" in done.stderr
 
 
+def test_the_previous_release_is_built_while_programs_are_installed(bare: Path, project: Path) -> None:
+    for name in ("nice", "sleep"):
+        (bare / name).symlink_to(str(shutil.which(name)))
+    waits = f"for ((n = 0; n < {LIMIT_S}00; n++)); do [[ -s {project}/tools ]] && exit; sleep 0.01; done; exit 1"
+    add(project / "scripts", "provide.sh", waits)
+    _, calls = run_test_script(bare, project, "--integration-only")
+    assert calls[0] == "python -m tests.fixtures.checkouts"
+    assert " -m alone" in calls[1]
+
+
 def test_stop_without_an_installation_has_nothing_to_stop(bare: Path) -> None:
     bash("true", bare)
     script = bare.parent / "project/scripts/stop-cluster.sh"
